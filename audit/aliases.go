@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/lists"
 )
 
@@ -30,8 +30,8 @@ type person struct {
 type people map[string]*person
 
 func personKey(subject string) string {
-	subject = consent.RestoreSubject(subject)
-	form, _ := consent.NormalizeSubject(subject, false)
+	subject = subjectid.Restored(subject)
+	form, _ := subjectid.Normalize(subject, false)
 	return cmp.Or(form, subject)
 }
 

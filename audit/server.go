@@ -6,16 +6,18 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/optionalcall"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/subjectid"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
-
-	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/optionalcall"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 const (
@@ -144,7 +146,7 @@ func (a *Auditor) explainRequest(row *Row) *consentv1.ExplainRequest {
 	// the denial.
 	reason := row.checked.Reason
 	mayBeBlocked := reason != consent.ReasonNoConsent &&
-		slices.ContainsFunc(reason.Events(), consent.EventKind.IsDenial)
+		slices.ContainsFunc(rules.ReasonEvents(reason), event.Kind.IsDenial)
 	isDated := a.o.DatesIn != nil && len(row.events) == 0 && mayBeBlocked
 
 	return &consentv1.ExplainRequest{
@@ -161,12 +163,12 @@ func (a *Auditor) explainRequest(row *Row) *consentv1.ExplainRequest {
 // rows may spell it differently (16.0 for 16), but Explain accepts only events whose subject
 // matches the request.
 func (r *Row) listEvents() []*consentv1.Event {
-	own := consent.RestoreSubject(r.Subject)
+	own := subjectid.Restored(r.Subject)
 	events := slices.Clone(r.events)
-	for i, event := range events {
-		restored := consent.RestoreSubject(event.GetSubject())
-		if restored == own && event.GetSubject() != r.Subject {
-			events[i] = proto.CloneOf(event)
+	for i, ev := range events {
+		restored := subjectid.Restored(ev.GetSubject())
+		if restored == own && ev.GetSubject() != r.Subject {
+			events[i] = proto.CloneOf(ev)
 			events[i].Subject = r.Subject
 		}
 	}

@@ -9,13 +9,14 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testwait"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 )
 
 const (
@@ -147,15 +148,15 @@ func writePaced(b *testing.B, node *cluster.Node, first, perWrite int) (next int
 }
 
 // grants returns a write with one grant for each of several subjects.
-func grants(first, perWrite int) consent.Write {
-	w := consent.Write{Tenant: tenant, RequestID: newRequestID()}
+func grants(first, perWrite int) backend.Write {
+	w := backend.Write{Tenant: tenant, RequestID: newRequestID()}
 	for n := range perWrite {
-		w.Events = append(w.Events, consent.SubjectEvent{Subject: subjectID(first +
-			n), Event: consent.Event{
-			Kind: consent.Granted, OccurredAt: consent.TimeOf(time.Now().Add(-time.Hour)),
-			Scope: consent.Scope{Permissions: []string{permission}},
-			Evidence: consent.Evidence{
-				NoticeVersion: 3, Method: consent.MethodWebForm, Source: "bench",
+		w.Events = append(w.Events, event.SubjectEvent{Subject: subjectID(first +
+			n), Event: event.Event{
+			Kind: event.Granted, OccurredAt: consent.TimeOf(time.Now().Add(-time.Hour)),
+			Scope: event.Scope{Permissions: []string{permission}},
+			Evidence: event.Evidence{
+				NoticeVersion: 3, Method: event.MethodWebForm, Source: "bench",
 				Reference: "forms/1",
 			},
 		}})

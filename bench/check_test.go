@@ -11,17 +11,16 @@ import (
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/test/testrace"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
-
-	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/test/testrace"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-func newRequestID() consent.RequestID { return consent.RequestID(uuid.Must(uuid.NewV7())) }
+func newRequestID() backend.RequestID { return backend.RequestID(uuid.Must(uuid.NewV7())) }
 
 // BenchmarkCheck compares Check on a replica, a sidecar cache hit, and an empty handler that
 // decodes the same messages. It uses both an in-memory transport and a Unix socket. Client and

@@ -16,6 +16,8 @@ import (
 	"github.com/consentd/consentd/cache"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/server"
 	"github.com/dchest/siphash"
@@ -61,12 +63,12 @@ func allocated(during func()) float64 {
 
 // shortRecord returns a dummy record as large as a record with a confirmed consent. It is never
 // evaluated.
-func shortRecord(n int) consent.Record { return consent.Record{uint64(n), 2, 3, 4, 5, 6} }
+func shortRecord(n int) rules.Record { return rules.Record{uint64(n), 2, 3, 4, 5, 6} }
 
 // heldCache is a cache that holds the records of all subjects.
 type heldCache struct {
 	*cache.Cache
-	tenant *consent.Tenant
+	tenant *policy.Tenant
 }
 
 func newHeldCache(b *testing.B, ids []string) heldCache {
@@ -81,8 +83,8 @@ func newHeldCache(b *testing.B, ids []string) heldCache {
 		b.Fatal(err)
 	}
 	b.Cleanup(c.Close)
-	h := heldCache{c, &consent.Tenant{Name: tenant, Number: 1, Epoch: at.Epoch}}
-	c.Reset(at, map[string]*consent.Tenant{tenant: h.tenant})
+	h := heldCache{c, &policy.Tenant{Name: tenant, Number: 1, Epoch: at.Epoch}}
+	c.Reset(at, map[string]*policy.Tenant{tenant: h.tenant})
 	c.Prove(time.Now(), time.Hour)
 	testwait.For(b, "all records to be cached", func() bool { return h.fillAll(b, ids) })
 	return h
@@ -122,7 +124,7 @@ func (h heldCache) hit(b *testing.B, ids []string) float64 {
 // plainMap is a Go map from keyed hashes to records.
 type plainMap struct {
 	k0, k1 uint64
-	of     map[[2]uint64]consent.Record
+	of     map[[2]uint64]rules.Record
 }
 
 func newPlainMap(ids []string) plainMap {
@@ -130,7 +132,7 @@ func newPlainMap(ids []string) plainMap {
 	_, _ = rand.Read(secret[:])
 	m := plainMap{
 		binary.LittleEndian.Uint64(secret[:8]), binary.LittleEndian.Uint64(secret[8:]),
-		make(map[[2]uint64]consent.Record, len(ids)),
+		make(map[[2]uint64]rules.Record, len(ids)),
 	}
 	for _, id := range ids {
 		m.of[m.key(id)] = shortRecord(len(id))

@@ -12,13 +12,13 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/consentd/consentd/bench"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/server"
+	"google.golang.org/grpc"
 )
 
 // stallingState is a server.State that can block the load generator's checks.
@@ -36,7 +36,7 @@ type stall struct {
 	end   func()
 }
 
-func (s *stallingState) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
+func (s *stallingState) View(ctx context.Context, c consent.Consistency) (backend.View, error) {
 	method, _ := grpc.Method(ctx)
 	looksForDataset := c.Full || strings.HasSuffix(method, "/CheckSegment")
 	isServersOwn := ctx.Done() == nil

@@ -6,12 +6,12 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testads"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"golang.org/x/sync/errgroup"
 )
 
 const (
@@ -63,10 +63,10 @@ func BenchmarkSegmentForms(b *testing.B) {
 	node := startNode(b)
 	s := serve(b, "unix", replicaOptions(node))
 
-	write := consent.Write{Tenant: tenant, RequestID: newRequestID()}
+	write := backend.Write{Tenant: tenant, RequestID: newRequestID()}
 	for n := 1; n < chunked; n += 4 {
 		write.Events = append(write.Events,
-			consent.SubjectEvent{Subject: s.ids[n], Event: consent.Event{Kind: consent.Withdrawn}})
+			event.SubjectEvent{Subject: s.ids[n], Event: event.Event{Kind: event.Withdrawn}})
 	}
 	if _, err := node.Write(b.Context(), write); err != nil {
 		b.Fatal(err)

@@ -15,6 +15,8 @@ import (
 	"github.com/consentd/consentd/bench/internal/empty"
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -110,7 +112,7 @@ func openNodeIn(tb testing.TB, memory bool) *cluster.Node {
 
 func putPolicy(tb testing.TB, node *cluster.Node, tenant, document string) {
 	tb.Helper()
-	put := consent.PolicyPut{Tenant: tenant, RequestID: newRequestID(), Document: []byte(document)}
+	put := backend.PolicyPut{Tenant: tenant, RequestID: newRequestID(), Document: []byte(document)}
 	if _, _, err := node.PutPolicy(tb.Context(), put); err != nil {
 		tb.Fatal(err)
 	}
@@ -175,19 +177,19 @@ func writeSubjects(tb testing.TB, node *cluster.Node) {
 	ctx, cancel := context.WithTimeout(tb.Context(), time.Minute)
 	defer cancel()
 	began := time.Now().Add(-time.Hour)
-	write := consent.Write{Tenant: tenant}
+	write := backend.Write{Tenant: tenant}
 	for n := 0; n < subjects; n += 2 {
-		scope := consent.Scope{Permissions: []string{permission}}
+		scope := event.Scope{Permissions: []string{permission}}
 		write.Events = append(write.Events,
-			consent.SubjectEvent{Subject: subjectID(n), Event: consent.Event{
-				Kind: consent.Granted, OccurredAt: consent.TimeOf(began), Scope: scope,
-				Evidence: consent.Evidence{
-					NoticeVersion: 3, Method: consent.MethodWebForm, Source: "bench",
+			event.SubjectEvent{Subject: subjectID(n), Event: event.Event{
+				Kind: event.Granted, OccurredAt: consent.TimeOf(began), Scope: scope,
+				Evidence: event.Evidence{
+					NoticeVersion: 3, Method: event.MethodWebForm, Source: "bench",
 					Reference: "forms/1",
 				},
 			}},
-			consent.SubjectEvent{Subject: subjectID(n), Event: consent.Event{
-				Kind: consent.Confirmed, OccurredAt: consent.TimeOf(began.Add(time.Minute)),
+			event.SubjectEvent{Subject: subjectID(n), Event: event.Event{
+				Kind: event.Confirmed, OccurredAt: consent.TimeOf(began.Add(time.Minute)),
 				Scope: scope,
 			}})
 		if len(write.Events) < 1000 && n+2 < subjects {

@@ -6,15 +6,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testparallel"
 )
 
 // typicalRecord has the size of a record with four grants.
-var typicalRecord = make(consent.Record, 10)
+var typicalRecord = make(rules.Record, 10)
 
 // filledCache returns a cache that holds records of the given number of subjects, and their names.
-func filledCache(b *testing.B, subjects int) (*Cache, *consent.Tenant, []string) {
+func filledCache(b *testing.B, subjects int) (*Cache, *policy.Tenant, []string) {
 	b.Helper()
 	c, err := New(Options{MaxBytes: 256 << 20, Fill: func(_ context.Context,
 		w FillRequest) (FillResult, error) {
@@ -44,7 +45,7 @@ func filledCache(b *testing.B, subjects int) (*Cache, *consent.Tenant, []string)
 func BenchmarkHit(b *testing.B) {
 	for _, subjects := range []int{1, 1000, 100_000} {
 		c, tenant, names := filledCache(b, subjects)
-		held := map[string]consent.Record{}
+		held := map[string]rules.Record{}
 		for _, name := range names {
 			held[name] = typicalRecord
 		}

@@ -10,9 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"go.uber.org/goleak"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -24,12 +25,12 @@ const testBound = time.Hour
 func at(index uint64) consent.Revision { return consent.Revision{Epoch: 7, Index: index} }
 
 // shop returns the test tenant for the given epoch.
-func shop(epoch uint64) *consent.Tenant {
-	return &consent.Tenant{Name: "shop", Number: 1, Epoch: epoch}
+func shop(epoch uint64) *policy.Tenant {
+	return &policy.Tenant{Name: "shop", Number: 1, Epoch: epoch}
 }
 
-func tenants(of ...*consent.Tenant) map[string]*consent.Tenant {
-	all := map[string]*consent.Tenant{}
+func tenants(of ...*policy.Tenant) map[string]*policy.Tenant {
+	all := map[string]*policy.Tenant{}
 	for _, t := range of {
 		all[t.Name] = t
 	}
@@ -64,7 +65,7 @@ func TestNewRejectsInvalidSizes(t *testing.T) {
 }
 
 func TestRecordIsFilledOnce(t *testing.T) {
-	words := consent.Record{1, 2, 3}
+	words := rules.Record{1, 2, 3}
 	fills := 0
 	c := open(t, Options{Fill: func(_ context.Context, w FillRequest) (FillResult, error) {
 		fills++

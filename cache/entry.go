@@ -6,7 +6,8 @@ import (
 	"slices"
 	"unsafe"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/dchest/siphash"
 )
 
@@ -34,7 +35,7 @@ const (
 	tagShift   = lengthBits + spareBits
 	tagMask    = 1<<64 - 1<<tagShift
 
-	_ = uint(1<<bucketBits - consent.Buckets) // compile-time check that bucket numbers fit
+	_ = uint(1<<bucketBits - event.Buckets) // compile-time check that bucket numbers fit
 )
 
 // newEntry returns an entry for a record fetched from a replica. The record must have at most
@@ -80,12 +81,12 @@ func (e entry) bucket() uint32 {
 }
 
 // record returns the entry's record, nil if it is empty. The record shares the entry's memory.
-func (e entry) record() consent.Record {
+func (e entry) record() rules.Record {
 	words := e.words()
 	if len(words) == entryHeader {
 		return nil
 	}
-	return consent.Record(words[entryHeader:len(words):len(words)])
+	return rules.Record(words[entryHeader:len(words):len(words)])
 }
 
 // replaces reports whether e may overwrite other, which has the same hash. An entry never

@@ -7,7 +7,8 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -103,18 +104,18 @@ func isNear(t *testing.T, what string, got, want int64) {
 // admits it.
 type churner struct {
 	c        *Cache
-	record   consent.Record
+	record   rules.Record
 	subjects int
 }
 
 func newChurner(t *testing.T, bytes int64, words int) *churner {
 	t.Helper()
-	c, err := newCache(Options{MaxBytes: bytes}, consent.Buckets)
+	c, err := newCache(Options{MaxBytes: bytes}, event.Buckets)
 	if err != nil {
 		t.Fatal(err)
 	}
 	c.Reset(at(10), nil)
-	return &churner{c: c, record: make(consent.Record, words)}
+	return &churner{c: c, record: make(rules.Record, words)}
 }
 
 // add adds records for n new subjects, and waits for ristretto's queue to drain.

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testhistory"
 )
@@ -46,7 +48,7 @@ func (r *historyReplica) fill(_ context.Context, w FillRequest) (FillResult, err
 	state := &r.history.States[i+r.random.IntN(len(r.history.States)-i)]
 	var subject int
 	_, _ = fmt.Sscanf(w.Subject, "subject-%d", &subject)
-	record := make(consent.Record, historyWords)
+	record := make(rules.Record, historyWords)
 	copy(record, state.Record(subject))
 	return FillResult{state.At, uint32(subject % historyBuckets), record}, nil
 }
@@ -118,7 +120,7 @@ func (r *historyReplica) publish(c *Cache, random *rand.Rand) {
 	case newest.At.Epoch != before.At.Epoch, random.IntN(50) == 0:
 		reset(c, &newest)
 	case newest.Policy != before.Policy:
-		c.Advance(newest.At.Index, buckets, []*consent.Tenant{newest.Tenant()})
+		c.Advance(newest.At.Index, buckets, []*policy.Tenant{newest.Tenant()})
 	default:
 		c.Advance(newest.At.Index, buckets, nil)
 	}

@@ -6,13 +6,13 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 )
 
 // A frequently read subject is promoted to the L1 table and then served from there.
 func TestHotSubjectsAreInL1(t *testing.T) {
 	c, tenant := proven(t, func(_ context.Context, w FillRequest) (FillResult, error) {
-		return FillResult{Revision: w.AtLeast, Record: consent.Record{9}}, nil
+		return FillResult{Revision: w.AtLeast, Record: rules.Record{9}}, nil
 	})
 	k := c.hasher.key(tenant.Number, "anna")
 	for lookups := 0; c.l1.get(k).first == nil; lookups++ {
@@ -115,7 +115,7 @@ func TestLargeEntriesAreNotPromoted(t *testing.T) {
 	for words, want := range map[int]bool{
 		10: true, maxL1Entry/8 - entryHeader: true, maxL1Entry / 8: false, 9000: false,
 	} {
-		e := newEntry(k, FillResult{Revision: at(1), Record: make(consent.Record, words)})
+		e := newEntry(k, FillResult{Revision: at(1), Record: make(rules.Record, words)})
 		promoted := 0
 		for lookup := range uint64(6400) {
 			if f.promotes(lookup, k, e) {

@@ -15,6 +15,9 @@ import (
 	"github.com/dgraph-io/ristretto/v2"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testhistory"
 )
 
@@ -62,7 +65,7 @@ func (w *world) fill(s *schedule, want FillRequest) (FillResult, error) {
 	if w.restored.Load() {
 		return FillResult{
 			Revision: consent.Revision{Epoch: w.start().Epoch + 1, Index: to}, Bucket: ownBucket,
-			Record: consent.Record{0},
+			Record: rules.Record{0},
 		}, nil
 	}
 	position := from
@@ -81,7 +84,7 @@ type testedCache interface {
 	advance(w *world, position uint64)
 	reset(w *world, position uint64)
 	restore(w *world)
-	look(w *world) (consent.View, consent.Record, error)
+	look(w *world) (backend.View, rules.Record, error)
 }
 
 type publishFunc = func(n testedCache, w *world, s *schedule)
@@ -287,7 +290,7 @@ func (n *exactCache) advance(w *world, index uint64) {
 	if len(w.at(index).Changed) > 0 {
 		buckets = []uint32{ownBucket, otherBucket}
 	}
-	var changed []*consent.Tenant
+	var changed []*policy.Tenant
 	if w.at(index).Policy != w.at(index-1).Policy {
 		changed = append(changed, w.at(index).Tenant())
 	}
@@ -303,24 +306,24 @@ func (n *exactCache) restore(w *world) {
 	n.c.Reset(next, tenants(testhistory.New(next, 1).States[0].Tenant()))
 }
 
-func (n *exactCache) look(w *world) (consent.View, consent.Record, error) {
+func (n *exactCache) look(w *world) (backend.View, rules.Record, error) {
 	v := n.c.View()
 	if v.Head == nil || v.Revision.Epoch != w.start().Epoch {
-		return consent.View{}, nil, consent.ErrNotReady
+		return backend.View{}, nil, consent.ErrNotReady
 	}
 	return n.c.Get(context.Background(), v.Tenants["shop"], w.subject())
 }
 
 // naiveCache stores every record it reads, and deletes or overwrites records that change.
 type naiveCache struct {
-	c    *ristretto.Cache[string, consent.Record]
+	c    *ristretto.Cache[string, rules.Record]
 	set  bool
 	s    *schedule
-	view atomic.Pointer[consent.View]
+	view atomic.Pointer[backend.View]
 }
 
 func newNaiveCache(t *testing.T, set bool) testedCache {
-	c, err := ristretto.NewCache(&ristretto.Config[string, consent.Record]{
+	c, err := ristretto.NewCache(&ristretto.Config[string, rules.Record]{
 		NumCounters: 1000, MaxCost: 1 << 20, BufferItems: 64,
 	})
 	if err != nil {
@@ -335,8 +338,8 @@ func (n *naiveCache) publish(s *testhistory.State) {
 	n.s.pause("published")
 }
 
-func viewOf(s *testhistory.State) *consent.View {
-	return &consent.View{Head: &consent.Head{Revision: s.At, Tenants: tenants(s.Tenant())}}
+func viewOf(s *testhistory.State) *backend.View {
+	return &backend.View{Head: &backend.Head{Revision: s.At, Tenants: tenants(s.Tenant())}}
 }
 
 func (n *naiveCache) begin(w *world, s *schedule) {
@@ -369,7 +372,7 @@ func (n *naiveCache) restore(w *world) {
 	n.publish(&testhistory.New(next, 1).States[0])
 }
 
-func (n *naiveCache) look(w *world) (consent.View, consent.Record, error) {
+func (n *naiveCache) look(w *world) (backend.View, rules.Record, error) {
 	v := *n.view.Load()
 	if v.Revision.Epoch != w.start().Epoch {
 		return v, nil, consent.ErrNotReady

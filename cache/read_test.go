@@ -13,12 +13,14 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // proven returns a cache at position 10 with a freshness proof, and its tenant.
 func proven(
 	t *testing.T, fill func(context.Context, FillRequest) (FillResult, error),
-) (*Cache, *consent.Tenant) {
+) (*Cache, *policy.Tenant) {
 	t.Helper()
 	c := open(t, Options{Fill: fill})
 	tenant := shop(7)
@@ -32,13 +34,13 @@ func TestConcurrentFillsAreShared(t *testing.T) {
 		release := make(chan struct{})
 		c, tenant := proven(t, func(context.Context, FillRequest) (FillResult, error) {
 			<-release
-			return FillResult{Revision: at(10), Record: consent.Record{9}}, nil
+			return FillResult{Revision: at(10), Record: rules.Record{9}}, nil
 		})
 		var all sync.WaitGroup
 		for range 20 {
 			all.Go(func() {
 				if r, err := c.Record(t.Context(), tenant, "anna"); err != nil ||
-					!slices.Equal(r, consent.Record{9}) {
+					!slices.Equal(r, rules.Record{9}) {
 					t.Errorf("Record() = %v, %v, want [9]", r, err)
 				}
 			})
@@ -172,7 +174,7 @@ func TestFillLimits(t *testing.T) {
 // not vice versa.
 func TestNewerRecordReplacesOlder(t *testing.T) {
 	c, tenant := proven(t, func(_ context.Context, w FillRequest) (FillResult, error) {
-		return FillResult{w.AtLeast, 3, consent.Record{w.AtLeast.Index}}, nil
+		return FillResult{w.AtLeast, 3, rules.Record{w.AtLeast.Index}}, nil
 	})
 	k := c.hasher.key(tenant.Number, "anna")
 	for index := uint64(11); index < 14; index++ {
@@ -182,7 +184,7 @@ func TestNewerRecordReplacesOlder(t *testing.T) {
 		}
 		c.put(k, newEntry(k, FillResult{Revision: at(10), Bucket: 3}))
 		c.store.Wait()
-		if _, r, here := c.Peek(tenant, "anna"); !here || !slices.Equal(r, consent.Record{index}) {
+		if _, r, here := c.Peek(tenant, "anna"); !here || !slices.Equal(r, rules.Record{index}) {
 			t.Errorf("Peek() at index %d = %v, %t, want [%d], true", index, r, here, index)
 		}
 	}
@@ -211,9 +213,9 @@ func TestFilledRecordOutlivesContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	c, tenant := proven(t, func(_ context.Context, w FillRequest) (FillResult, error) {
 		cancel()
-		return FillResult{Revision: w.AtLeast, Record: consent.Record{9}}, nil
+		return FillResult{Revision: w.AtLeast, Record: rules.Record{9}}, nil
 	})
-	if r, err := c.Record(ctx, tenant, "anna"); err != nil || !slices.Equal(r, consent.Record{9}) {
+	if r, err := c.Record(ctx, tenant, "anna"); err != nil || !slices.Equal(r, rules.Record{9}) {
 		t.Errorf("Record() = %v, %v, want [9]", r, err)
 	}
 }
@@ -237,7 +239,7 @@ func TestUnknownSubjectsAreCached(t *testing.T) {
 // the same id in a different tenant or epoch.
 func TestEntryMatchesOnlyItsSubject(t *testing.T) {
 	k := newHasher().key(1, "anna")
-	e := newEntry(k, FillResult{Revision: at(10), Bucket: 3, Record: consent.Record{1}})
+	e := newEntry(k, FillResult{Revision: at(10), Bucket: 3, Record: rules.Record{1}})
 	if !e.matches(k, 7) {
 		t.Error("matches(own key) = false, want true")
 	}
@@ -296,7 +298,7 @@ func TestPrefetchChangesNothing(t *testing.T) {
 	empty.Prefetch(shop(7), subjects)
 
 	c, tenant := proven(t, func(_ context.Context, w FillRequest) (FillResult, error) {
-		return FillResult{Revision: w.AtLeast, Bucket: 1, Record: consent.Record{9}}, nil
+		return FillResult{Revision: w.AtLeast, Bucket: 1, Record: rules.Record{9}}, nil
 	})
 	c.l1.eager = true
 	for _, subject := range subjects[1:] {
@@ -313,7 +315,7 @@ func TestPrefetchChangesNothing(t *testing.T) {
 	if _, _, here := c.Peek(tenant, subjects[0]); here {
 		t.Error("Peek(uncached subject) after Prefetch was a hit, want a miss")
 	}
-	if _, r, here := c.Peek(tenant, subjects[1]); !here || !slices.Equal(r, consent.Record{9}) {
+	if _, r, here := c.Peek(tenant, subjects[1]); !here || !slices.Equal(r, rules.Record{9}) {
 		t.Errorf("Peek(cached subject) = %v, %t, want [9], true", r, here)
 	}
 	c.Close()
@@ -325,7 +327,7 @@ func TestPeekEach(t *testing.T) {
 	c, tenant := proven(t, func(_ context.Context, w FillRequest) (FillResult, error) {
 		n := uint64(len(w.Subject))
 		bucket := uint32(n % buckets)
-		return FillResult{Revision: w.AtLeast, Bucket: bucket, Record: consent.Record{n}}, nil
+		return FillResult{Revision: w.AtLeast, Bucket: bucket, Record: rules.Record{n}}, nil
 	})
 	subjects := make([]string, 2*MaxPrefetch+3)
 	for i := range subjects {
@@ -339,10 +341,10 @@ func TestPeekEach(t *testing.T) {
 	}
 	c.Advance(11, []uint32{changed}, nil)
 
-	records, held := make([]consent.Record, len(subjects)), make([]bool, len(subjects))
+	records, held := make([]rules.Record, len(subjects)), make([]bool, len(subjects))
 	c.PeekEach(tenant, subjects, records, held)
 	for i := range subjects {
-		want := consent.Record{uint64(i + 1)}
+		want := rules.Record{uint64(i + 1)}
 		if i == 0 || (i+1)%buckets == changed {
 			want = nil
 		}
@@ -351,7 +353,7 @@ func TestPeekEach(t *testing.T) {
 		}
 	}
 
-	c.Advance(12, nil, []*consent.Tenant{shop(7)})
+	c.Advance(12, nil, []*policy.Tenant{shop(7)})
 	c.PeekEach(tenant, subjects, records, held)
 	if slices.Contains(held, true) {
 		t.Errorf("PeekEach(outdated tenant) = %v, want only misses", held)

@@ -7,12 +7,15 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // snapshot is the replicated state that the change stream has reached, and its freshness proof. It
 // is immutable, except that the positions in its invalidation table keep growing.
 type snapshot struct {
-	view          consent.View // Head is never nil; FreshAsOf is zero until the first proof
+	view          backend.View // Head is never nil; FreshAsOf is zero until the first proof
 	invalidations *invalidations
 	next          chan struct{} // closed when there is a newer snapshot
 }
@@ -42,9 +45,9 @@ func (s *snapshot) isAhead(e entry, k key) bool {
 // hasn't moved backward.
 //
 // Reset, Advance, SyncClock and Prove must be called from one goroutine, the publisher.
-func (c *Cache) Reset(at consent.Revision, tenants map[string]*consent.Tenant) {
+func (c *Cache) Reset(at consent.Revision, tenants map[string]*policy.Tenant) {
 	previous := c.snapshot.Load()
-	view := consent.View{Head: &consent.Head{Revision: at, Tenants: tenants}}
+	view := backend.View{Head: &backend.Head{Revision: at, Tenants: tenants}}
 	view.Clocks = previous.view.Clocks
 
 	reached := previous.revision()
@@ -57,9 +60,9 @@ func (c *Cache) Reset(at consent.Revision, tenants map[string]*consent.Tenant) {
 }
 
 // Advance applies all changes up to position. buckets lists the changed subjects' buckets, each
-// less than consent.Buckets. tenants lists the tenants that are new or have a new policy. Advance
+// less than event.Buckets. tenants lists the tenants that are new or have a new policy. Advance
 // does nothing if the cache has already reached position.
-func (c *Cache) Advance(position uint64, buckets []uint32, tenants []*consent.Tenant) {
+func (c *Cache) Advance(position uint64, buckets []uint32, tenants []*policy.Tenant) {
 	previous := c.snapshot.Load()
 	if position <= previous.revision().Index {
 		return
@@ -106,14 +109,14 @@ func (c *Cache) Prove(asOf time.Time, bound time.Duration) {
 // local time at which the caller requested the cluster's time, which must carry a monotonic
 // reading, and the cluster's response. The offset takes effect with the next Prove. Only the
 // publisher may call SyncClock.
-func (c *Cache) SyncClock(asked time.Time, then consent.Interval) {
+func (c *Cache) SyncClock(asked time.Time, then rules.Interval) {
 	now := c.now()
 	wall := consent.TimeOf(now)
 	ahead := func(t consent.Time) time.Duration { return time.Duration(t-wall) * time.Millisecond }
 
 	// Add the round-trip time to the upper bound, because the cluster's time may have been sampled
 	// at the very start of the request.
-	c.clocks = &consent.Clocks{
+	c.clocks = &backend.Clocks{
 		At:       now,
 		Earliest: ahead(then.Earliest),
 		Latest:   ahead(then.Latest) + now.Sub(asked),
@@ -122,11 +125,11 @@ func (c *Cache) SyncClock(asked time.Time, then consent.Interval) {
 }
 
 // View returns the newest published state, or the zero View before the first proof.
-func (c *Cache) View() consent.View {
+func (c *Cache) View() backend.View {
 	if s := c.snapshot.Load(); s.proven() {
 		return s.view
 	}
-	return consent.View{}
+	return backend.View{}
 }
 
 // Wait returns nil once the publisher has reached a revision. It returns consent.ErrEpoch if the

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 )
 
 // TestSyncClock checks that decisions use the cluster's time after the next freshness proof, even
@@ -21,13 +22,13 @@ func TestSyncClock(t *testing.T) {
 	})
 	c.Reset(consent.Revision{Epoch: 1, Index: 1}, nil)
 	right := consent.TimeOf(now) + 7_200_000
-	c.SyncClock(now.Add(-time.Second), consent.Interval{Earliest: right, Latest: right + 5})
-	if got := c.View().Interval(now); got != consent.Instant(consent.TimeOf(now)) {
+	c.SyncClock(now.Add(-time.Second), rules.Interval{Earliest: right, Latest: right + 5})
+	if got := c.View().Interval(now); got != rules.Instant(consent.TimeOf(now)) {
 		t.Errorf("Interval() before a freshness proof = %+v, want the local time", got)
 	}
 	c.Prove(now, time.Minute)
 	c.Advance(2, nil, nil)
-	want := consent.Interval{Earliest: right, Latest: right + 1005}
+	want := rules.Interval{Earliest: right, Latest: right + 1005}
 	if got := c.View().Interval(now); got != want {
 		t.Errorf("Interval() = %+v, want %+v", got, want)
 	}
@@ -55,7 +56,7 @@ func TestProofAfterReset(t *testing.T) {
 // to another.
 func TestEpochsAreSeparate(t *testing.T) {
 	c, tenant := proven(t, func(_ context.Context, w FillRequest) (FillResult, error) {
-		return FillResult{Revision: w.AtLeast, Record: consent.Record{w.AtLeast.Epoch}}, nil
+		return FillResult{Revision: w.AtLeast, Record: rules.Record{w.AtLeast.Epoch}}, nil
 	})
 	if _, err := c.Record(t.Context(), tenant, "anna"); err != nil {
 		t.Fatal(err)
@@ -71,7 +72,7 @@ func TestEpochsAreSeparate(t *testing.T) {
 	}
 	c.Prove(time.Now(), testBound)
 	if got, err := c.Record(t.Context(), tenant, "anna"); err != nil ||
-		!slices.Equal(got, consent.Record{8}) {
+		!slices.Equal(got, rules.Record{8}) {
 		t.Errorf("Record() in epoch 8 = %v, %v, want [8]", got, err)
 	}
 	c.store.Wait()

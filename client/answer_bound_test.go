@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
 )
@@ -14,7 +15,7 @@ import (
 // olderState simulates a replica with a one-hour staleness bound and one-minute-old data.
 type olderState struct{ server.State }
 
-func (s olderState) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
+func (s olderState) View(ctx context.Context, c consent.Consistency) (backend.View, error) {
 	view, err := s.State.View(ctx, c)
 	view.FreshAsOf, view.Bound = time.Now().Add(-time.Minute), time.Hour
 	return view, err

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/go-cmp/cmp"
@@ -86,8 +87,8 @@ func TestCheckPeople(t *testing.T) {
 // subjects. A consent applies only to its own subject, but an opt-out applies to both.
 func TestPeopleWithCase(t *testing.T) {
 	r := newFixture(t, 1)
-	if _, _, err := r.node.PutPolicy(t.Context(), consent.PolicyPut{
-		Tenant: "cased", RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
+	if _, _, err := r.node.PutPolicy(t.Context(), backend.PolicyPut{
+		Tenant: "cased", RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
 		Document: []byte("keep_case: true\npurposes:\n  storage: {bases: [consent]}\n"),
 	}); err != nil {
 		t.Fatal(err)

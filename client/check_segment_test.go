@@ -5,14 +5,14 @@ import (
 	"errors"
 	"iter"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"strings"
-
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/internal/test/logtest"
 )
 
@@ -107,8 +107,8 @@ func TestSegmentsWithLongAnswers(t *testing.T) {
 	c := readOnlyFixture(t, 1).dial(t)
 	// Invalid ids make the response large, because it lists each of them.
 	short := slices.Repeat([]string{"\xff"}, (chunksAhead-1)*chunkSubjects)
-	long := slices.Repeat([]string{strings.Repeat("\xff", consent.MaxSubjectBytes)},
-		chunkBytes/consent.MaxSubjectBytes)
+	long := slices.Repeat([]string{strings.Repeat("\xff", subjectid.MaxBytes)},
+		chunkBytes/subjectid.MaxBytes)
 	ids := slices.Concat(short, long, short, long)
 	question := Segment{Permission: newsletter, Buckets: true}
 	for chunk, err := range c.CheckSegment(t.Context(), question, slices.Values(ids)) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -180,7 +181,7 @@ func causeOf(info *errdetails.ErrorInfo) error {
 	isStale := info.GetReason() == consentv1.ErrorReason_STALE.String()
 	if isStale && metadata["reached"] != "" {
 		if reached, err := consent.ParseRevision(metadata["reached"]); err == nil {
-			return &consent.StaleError{Reached: reached}
+			return &backend.StaleError{Reached: reached}
 		}
 	}
 
@@ -232,7 +233,7 @@ func newError(reason, err error, details ...protoadapt.MessageV1) *Error {
 
 	e.Reason = number.String()
 	info := &errdetails.ErrorInfo{Domain: apierrors.Domain, Reason: e.Reason}
-	stale, isStale := errors.AsType[*consent.StaleError](err)
+	stale, isStale := errors.AsType[*backend.StaleError](err)
 	if isStale && number == consentv1.ErrorReason_STALE {
 		info.Metadata = map[string]string{"reached": stale.Reached.String()}
 	}

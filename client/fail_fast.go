@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/client/internal/serverstate"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/apierrors"
 	"google.golang.org/grpc/connectivity"
 )
@@ -144,7 +145,7 @@ func (c *Client) isRetryUseless(
 // isOldData reports whether err is an ErrStale caused by stale data on the replica, as opposed to
 // an unreached revision or a slow answer.
 func isOldData(err error) bool {
-	_, isUnreached := errors.AsType[*consent.StaleError](err)
+	_, isUnreached := errors.AsType[*backend.StaleError](err)
 	return errors.Is(err, consent.ErrStale) && !isUnreached && !errors.Is(err, errStaleInTransit)
 }
 

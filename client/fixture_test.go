@@ -13,6 +13,8 @@ import (
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
 	"github.com/google/uuid"
@@ -60,13 +62,13 @@ func (s *faultyState) failWith(f func(context.Context) error) {
 	s.fail = f
 }
 
-func (s *faultyState) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
+func (s *faultyState) View(ctx context.Context, c consent.Consistency) (backend.View, error) {
 	s.mu.Lock()
 	fail := s.fail
 	s.mu.Unlock()
 	if fail != nil {
 		if err := fail(ctx); err != nil {
-			return consent.View{}, err
+			return backend.View{}, err
 		}
 	}
 	return s.State.View(ctx, c)
@@ -245,29 +247,29 @@ func (r *fixture) fill(tb testing.TB) {
 		tb.Fatal(err)
 	}
 	for _, tenant := range []string{defaultTenant, "other"} {
-		put := consent.PolicyPut{
-			Tenant: tenant, RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
+		put := backend.PolicyPut{
+			Tenant: tenant, RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
 			Document: document,
 		}
 		if _, _, err := r.node.PutPolicy(tb.Context(), put); err != nil {
 			tb.Fatal(err)
 		}
 	}
-	scope, at := consent.Scope{Permissions: []string{newsletter}}, time.Now().Add(-time.Hour)
-	_, err = r.node.Write(tb.Context(), consent.Write{
-		Tenant: defaultTenant, RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
-		Events: []consent.SubjectEvent{
-			{Subject: anna, Event: consent.Event{
-				Kind: consent.Granted, OccurredAt: consent.TimeOf(at), Scope: scope,
-				Evidence: consent.Evidence{
-					NoticeVersion: 3, Method: consent.MethodWebForm, Source: "test",
+	scope, at := event.Scope{Permissions: []string{newsletter}}, time.Now().Add(-time.Hour)
+	_, err = r.node.Write(tb.Context(), backend.Write{
+		Tenant: defaultTenant, RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
+		Events: []event.SubjectEvent{
+			{Subject: anna, Event: event.Event{
+				Kind: event.Granted, OccurredAt: consent.TimeOf(at), Scope: scope,
+				Evidence: event.Evidence{
+					NoticeVersion: 3, Method: event.MethodWebForm, Source: "test",
 					Reference: "forms/1",
 				},
 			}},
 			{
 				Subject: anna,
-				Event: consent.Event{
-					Kind: consent.Confirmed, OccurredAt: consent.TimeOf(at.Add(time.Minute)),
+				Event: event.Event{
+					Kind: event.Confirmed, OccurredAt: consent.TimeOf(at.Add(time.Minute)),
 					Scope: scope,
 				},
 			},

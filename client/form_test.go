@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/logtest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
@@ -33,18 +35,18 @@ type formRecords struct {
 	noPreview    bool  // makes Preview fail
 }
 
-func (r *formRecords) Write(ctx context.Context, w consent.Write) (consent.WriteResult, error) {
+func (r *formRecords) Write(ctx context.Context, w backend.Write) (backend.WriteResult, error) {
 	r.writes.Add(1)
-	isConsent := func(e consent.SubjectEvent) bool { return e.Event.Kind == consent.Granted }
+	isConsent := func(e event.SubjectEvent) bool { return e.Event.Kind == event.Granted }
 	if r.consentError != nil && slices.ContainsFunc(w.Events, isConsent) {
-		return consent.WriteResult{}, r.consentError
+		return backend.WriteResult{}, r.consentError
 	}
 	return r.Records.Write(ctx, w)
 }
 
-func (r *formRecords) Preview(ctx context.Context, w consent.Write) (consent.WriteResult, error) {
+func (r *formRecords) Preview(ctx context.Context, w backend.Write) (backend.WriteResult, error) {
 	if r.noPreview {
-		return consent.WriteResult{}, consent.ErrOverloaded
+		return backend.WriteResult{}, consent.ErrOverloaded
 	}
 	return r.Records.Preview(ctx, w)
 }
@@ -53,8 +55,8 @@ func (r *formRecords) Preview(ctx context.Context, w consent.Write) (consent.Wri
 func formFixture(t *testing.T) *fixture {
 	t.Helper()
 	r := newFixture(t, 0)
-	_, _, err := r.node.PutPolicy(t.Context(), consent.PolicyPut{
-		Tenant: "forms", RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
+	_, _, err := r.node.PutPolicy(t.Context(), backend.PolicyPut{
+		Tenant: "forms", RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
 		Document: []byte(formPolicy),
 	})
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testtcf"
@@ -51,8 +52,8 @@ var (
 // putPolicy stores a policy for the given tenant.
 func (r *fixture) putPolicy(tb testing.TB, tenant, document string) {
 	tb.Helper()
-	put := consent.PolicyPut{
-		Tenant: tenant, RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
+	put := backend.PolicyPut{
+		Tenant: tenant, RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
 		Document: []byte(document),
 	}
 	if _, _, err := r.node.PutPolicy(tb.Context(), put); err != nil {

@@ -13,13 +13,14 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/test/watchtest"
-	"google.golang.org/grpc"
-
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
+	"google.golang.org/grpc"
 )
 
 const nearBytes = 16 << 20
@@ -189,8 +190,8 @@ func TestNearAppliesPolicies(t *testing.T) {
 	if !c.Allowed(t.Context(), anna, newsletter) {
 		t.Fatal("Allowed() before the policy change = false, want true")
 	}
-	put := consent.PolicyPut{
-		Tenant: defaultTenant, RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
+	put := backend.PolicyPut{
+		Tenant: defaultTenant, RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
 		Document: []byte("purposes:\n  other:\n    bases: [consent]\n"),
 	}
 	version, _, err := r.node.PutPolicy(t.Context(), put)
@@ -326,7 +327,7 @@ func TestNearRepeatsLookupAfterPolicy(t *testing.T) {
 		) (*consentv1.FillResponse, error) {
 			r.stream.Send(watchtest.Changes(11, nil, watchtest.Tenant("shop", 1, 2)))
 			return &consentv1.FillResponse{
-				Epoch: 7, Position: 11, Bucket: 3, Format: consent.RecordFormat,
+				Epoch: 7, Position: 11, Bucket: 3, Format: rules.RecordFormat,
 			}, nil
 		}
 		answer, err := r.check(limited(t), r.client,
@@ -353,7 +354,7 @@ func TestNearRepeatsNormalization(t *testing.T) {
 				r.stream.Send(watchtest.Changes(11, nil, keeps))
 			}
 			return &consentv1.FillResponse{
-				Epoch: 7, Position: 11, Bucket: 3, Format: consent.RecordFormat,
+				Epoch: 7, Position: 11, Bucket: 3, Format: rules.RecordFormat,
 			}, nil
 		}
 		answer, err := r.check(limited(t), r.client,
@@ -376,7 +377,7 @@ func TestNearBatchUsesOnePolicy(t *testing.T) {
 			context.Context, *consentv1.FillRequest,
 		) (*consentv1.FillResponse, error) {
 			return &consentv1.FillResponse{
-				Epoch: 7, Position: 10, Bucket: 3, Format: consent.RecordFormat,
+				Epoch: 7, Position: 10, Bucket: 3, Format: rules.RecordFormat,
 			}, nil
 		}
 		changes := false
@@ -453,7 +454,7 @@ func unknownSubject(
 	context.Context, *consentv1.FillRequest,
 ) (*consentv1.FillResponse, error) {
 	return &consentv1.FillResponse{
-		Epoch: 7, Position: 10, Bucket: 3, Format: consent.RecordFormat,
+		Epoch: 7, Position: 10, Bucket: 3, Format: rules.RecordFormat,
 	}, nil
 }
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // FormOptions describe the page that a form was submitted from.
@@ -92,7 +92,7 @@ func (f *encodedForm) validate(subject string) error {
 	}
 
 	for permission := range f.Choices {
-		if err := consent.ValidPermission(permission); err != nil {
+		if err := event.ValidPermission(permission); err != nil {
 			return invalid("choices", "has an invalid permission: "+err.Error())
 		}
 	}

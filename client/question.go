@@ -8,6 +8,7 @@ import (
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/privacysignal"
+	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/proto/wire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protopath"
@@ -55,8 +56,8 @@ const (
 )
 
 // consentQuestion converts q to the options that package consent needs for a decision.
-func (q *Question) consentQuestion() consent.Question {
-	return consent.Question{SubjectType: q.SubjectType, SimilarGoods: q.SimilarGoods}
+func (q *Question) consentQuestion() rules.Question {
+	return rules.Question{SubjectType: q.SubjectType, SimilarGoods: q.SimilarGoods}
 }
 
 const noSuchType = "is invalid: use consent.Consumer or consent.Business"

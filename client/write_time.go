@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
@@ -96,22 +96,22 @@ func timestampGrants(r *consentv1.WriteEventsRequest) (split blockingParts) {
 	}
 	at := timestamppb.New(time.Unix(id.Time().UnixTime()))
 
-	for i, event := range r.GetEvents() {
-		blocking, othersAllow := blockingAttributes(event.GetAttributes())
-		callerChoseTime := event.GetOccurredAt() != nil || event.GetUndated()
-		mayAllow := othersAllow && ruleOf(event).MayAllow()
+	for i, ev := range r.GetEvents() {
+		blocking, othersAllow := blockingAttributes(ev.GetAttributes())
+		callerChoseTime := ev.GetOccurredAt() != nil || ev.GetUndated()
+		mayAllow := othersAllow && ruleOf(ev).MayAllow()
 		if callerChoseTime || !mayAllow {
 			continue
 		}
 
 		if blocking != nil {
-			part := proto.CloneOf(event)
+			part := proto.CloneOf(ev)
 			part.Attributes = blocking
 			split.events = append(split.events, part)
 			split.origins = append(split.origins, i)
 		}
-		event.OccurredAt = at
-		event.Stamped = true
+		ev.OccurredAt = at
+		ev.Stamped = true
 	}
 
 	split.inRequest = len(r.GetEvents())+len(split.events) <= maxEvents
@@ -134,12 +134,12 @@ func clearAttributes(whole, part *consentv1.Attributes) {
 	})
 }
 
-// ruleOf returns a consent.Event with only e's kind and evidence method, the fields that determine
+// ruleOf returns a event.Event with only e's kind and evidence method, the fields that determine
 // whether it grants or removes permissions.
-func ruleOf(e *consentv1.Event) consent.Event {
-	return consent.Event{
-		Kind:     consent.EventKind(e.GetKind()),
-		Evidence: consent.Evidence{Method: consent.Method(e.GetEvidence().GetMethod())},
+func ruleOf(e *consentv1.Event) event.Event {
+	return event.Event{
+		Kind:     event.Kind(e.GetKind()),
+		Evidence: event.Evidence{Method: event.Method(e.GetEvidence().GetMethod())},
 	}
 }
 

@@ -19,9 +19,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/google/go-cmp/cmp"
 )
 
 // testCase describes a call, its canned responses and the expected result. The remaining JSON
@@ -108,9 +108,9 @@ func readCases(t *testing.T) ([]testCase, []byte) {
 // permission. The server timestamps all other events on arrival, so that client clock skew can't
 // order an opt-out before a consent.
 func kindCases() (cases []json.RawMessage) {
-	for kind := consent.Granted; kind.String() != "unknown"; kind++ {
+	for kind := event.Granted; kind.String() != "unknown"; kind++ {
 		var timed string
-		if (consent.Event{Kind: kind}).MayAllow() && kind != consent.Retracted { // retractions target an event
+		if (event.Event{Kind: kind}).MayAllow() && kind != event.Retracted { // retractions target an event
 			timed = `, "occurred_at": "now", "stamped": true`
 		}
 		cases = append(cases, fmt.Appendf(nil, `{
@@ -151,9 +151,9 @@ func reasonNames(t *testing.T) (allowing, denying []string) {
 func TestKindsInClients(t *testing.T) {
 	allowing, denying := reasonNames(t)
 	var all, opening []string
-	for kind := consent.Granted; kind.String() != "unknown"; kind++ {
+	for kind := event.Granted; kind.String() != "unknown"; kind++ {
 		all = append(all, kind.String())
-		if (consent.Event{Kind: kind}).MayAllow() && kind != consent.Retracted {
+		if (event.Event{Kind: kind}).MayAllow() && kind != event.Retracted {
 			opening = append(opening, kind.String())
 		}
 	}
@@ -431,8 +431,8 @@ func decodeLines(t *testing.T, text string) (messages []any) {
 			}
 			delete(fields, "request_id")
 			events, _ := fields["events"].([]any)
-			for _, event := range events {
-				roundTime(event)
+			for _, ev := range events {
+				roundTime(ev)
 			}
 		}
 		messages = append(messages, message)
@@ -442,8 +442,8 @@ func decodeLines(t *testing.T, text string) (messages []any) {
 
 // roundTime replaces a client-generated timestamp with "now" if it is recent, and otherwise
 // truncates it to the hour. A caller-supplied timestamp is only reformatted.
-func roundTime(event any) {
-	fields, _ := event.(map[string]any)
+func roundTime(ev any) {
+	fields, _ := ev.(map[string]any)
 	text, _ := fields["occurred_at"].(string)
 	at, err := time.Parse(time.RFC3339, text)
 	switch {

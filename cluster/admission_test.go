@@ -12,6 +12,9 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/store"
@@ -24,8 +27,8 @@ func newestCluster(t *testing.T) (c *testCluster, leader, follower *Node) {
 	c = newCluster(t, 3, 0, nil)
 	leader, follower = c.node(c.leader()), c.node(c.followers()[0])
 	testwait.For(t, "all versions to be known", func() bool {
-		return components{leader}.AllowAfterReport(t.Context(), consent.NewestRules) == nil &&
-			components{follower}.AllowAfterReport(t.Context(), consent.NewestRules) == nil
+		return components{leader}.AllowAfterReport(t.Context(), version.NewestRules) == nil &&
+			components{follower}.AllowAfterReport(t.Context(), version.NewestRules) == nil
 	})
 	return c, leader, follower
 }
@@ -41,7 +44,7 @@ func writeUses(t *testing.T, n *Node, subject string, uses int, number uint64) {
 		w.Events, w.Rows = slices.Repeat(w.Events, 1000), slices.Repeat([]uint64{7}, 1000)
 		for i := range w.Events {
 			e := &w.Events[i].Event
-			e.Kind, e.OccurredAt, e.Evidence = consent.Used, first+consent.Time(done+i), consent.Evidence{}
+			e.Kind, e.OccurredAt, e.Evidence = event.Used, first+consent.Time(done+i), event.Evidence{}
 		}
 		mustWrite(t, n, w)
 	}
@@ -98,7 +101,7 @@ func TestOptOutAdmissionWaitIsBounded(t *testing.T) {
 			late := withdrawal(t, "bot")
 			late.Events[0].Event.OccurredAt = consent.TimeOf(time.Now().Add(-2 * time.Hour))
 			for _, c := range []struct {
-				write consent.Write
+				write backend.Write
 				most  time.Duration
 			}{
 				{grant(t, "anna"), proposal.ForwardedAdmissionWait / 2},
@@ -137,7 +140,7 @@ func TestUndoOfLongHistories(t *testing.T) {
 		began := time.Now()
 		for page, more := "", true; more; more = page != "" {
 			page, _, err = follower.UndoImport(t.Context(), "shop", number, page, 100,
-				func(consent.UndoneSubject) {})
+				func(backend.UndoneSubject) {})
 		}
 		if took := time.Since(began); took > proposal.DefaultTimeout/2 {
 			t.Errorf("UndoImport() on a follower took %s, want at most %s",
@@ -165,11 +168,11 @@ func TestErasureOfLongHistory(t *testing.T) {
 		c, leader, follower := newestCluster(t)
 		writeUses(t, leader, "bot", store.MaxUntestedEvents, 0)
 		erasure := withdrawal(t, "bot")
-		erasure.Events[0].Event.Kind = consent.Erased
+		erasure.Events[0].Event.Kind = event.Erased
 		mustWrite(t, leader, erasure)
 		hasUses := func(n *Node) bool {
 			uses, _, err := n.store.History(n.pseudonyms.Of("shop", "bot"),
-				consent.HistoryPage{Kind: consent.Used, Limit: 1})
+				backend.HistoryPage{Kind: event.Used, Limit: 1})
 			return err != nil || len(uses) > 0
 		}
 		if !hasUses(leader) {
@@ -202,10 +205,10 @@ func TestBackfillsOfOneIDAreSerialized(t *testing.T) {
 				w.Events = slices.Repeat(w.Events, events)
 				for i := range w.Events {
 					e := &w.Events[i].Event
-					e.Kind = consent.Confirmed
+					e.Kind = event.Confirmed
 					e.OccurredAt = consent.TimeOf(time.Now().Add(-age)) - consent.Time(i)
 				}
-				return store.Command{Rules: consent.NewestRules, Write: leader.spellings.Command(w)}
+				return store.Command{Rules: version.NewestRules, Write: leader.spellings.Command(w)}
 			}
 			until := time.Now().Add(time.Second)
 

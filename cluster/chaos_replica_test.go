@@ -12,6 +12,10 @@ import (
 
 	"github.com/consentd/consentd/cluster/chaos"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // chaosPolicy requires consent for the newsletter.
@@ -71,7 +75,7 @@ func (r *chaosReplica) Write(ctx context.Context, w chaos.Write) (chaos.Reply, e
 // chaosWrite writes an event or puts a policy.
 func chaosWrite(ctx context.Context, n *Node, w chaos.Write) (chaos.Reply, error) {
 	if w.Subject == chaos.PolicySubject {
-		v, _, err := n.PutPolicy(ctx, consent.PolicyPut{
+		v, _, err := n.PutPolicy(ctx, backend.PolicyPut{
 			Tenant: chaos.PolicyTenant, RequestID: w.RequestID, Document: chaos.PolicyOf(w),
 		})
 		return chaos.Reply{Revision: v.Revision, Stamp: v.PutAt}, err
@@ -80,20 +84,20 @@ func chaosWrite(ctx context.Context, n *Node, w chaos.Write) (chaos.Reply, error
 	return chaos.Reply{Revision: result.Revision, Stamp: result.Stamp}, err
 }
 
-func chaosEvent(tenant string, w chaos.Write) consent.Write {
-	event := consent.Event{
-		Kind: consent.Granted, Scope: consent.Scope{Permissions: []string{"newsletter/email"}},
-		Evidence: consent.Evidence{
-			NoticeVersion: 1, Method: consent.MethodWebForm, Source: "chaos",
+func chaosEvent(tenant string, w chaos.Write) backend.Write {
+	ev := event.Event{
+		Kind: event.Granted, Scope: event.Scope{Permissions: []string{"newsletter/email"}},
+		Evidence: event.Evidence{
+			NoticeVersion: 1, Method: event.MethodWebForm, Source: "chaos",
 			Reference: w.Reference,
 		},
 	}
 	if w.Kind == chaos.Withdraw {
-		event.Kind = consent.Withdrawn
+		ev.Kind = event.Withdrawn
 	}
-	return consent.Write{
+	return backend.Write{
 		Tenant: tenant, RequestID: w.RequestID,
-		Events: []consent.SubjectEvent{{Subject: w.Subject, Event: event}},
+		Events: []event.SubjectEvent{{Subject: w.Subject, Event: ev}},
 	}
 }
 
@@ -112,7 +116,7 @@ func (r *chaosReplica) Check(ctx context.Context, q chaos.Question) (chaos.Reply
 	if tenant == nil || tenant.Policy == nil {
 		return chaos.Reply{}, errors.New("the policy isn't here yet")
 	}
-	var buf consent.Buffer
+	var buf rules.Buffer
 	record, err := n.Record(ctx, tenant, subject, &buf)
 	if err != nil {
 		return chaos.Reply{}, err
@@ -133,10 +137,10 @@ func tenantAndSubject(q chaos.Question) (tenant, subject string) {
 }
 
 func chaosDecide(
-	view consent.View, t *consent.Tenant, record consent.Record, now time.Time,
+	view backend.View, t *policy.Tenant, record rules.Record, now time.Time,
 ) (chaos.Reply, error) {
-	decision := consent.Decide(
-		t.Policy.Permission("newsletter/email"), record, consent.Question{}, consent.TimeOf(now),
+	decision := rules.Decide(
+		t.Policy.Permission("newsletter/email"), record, rules.Question{}, consent.TimeOf(now),
 	)
 	age, fresh := view.Age(now)
 	if !fresh {
@@ -162,7 +166,7 @@ func recordedEvents(n *Node, subjects []string) (map[string][]chaos.Event, error
 			continue
 		}
 		events, more, err := n.History(
-			context.Background(), tenant, subject, consent.HistoryPage{Limit: 1000},
+			context.Background(), tenant, subject, backend.HistoryPage{Limit: 1000},
 		)
 		if err != nil || more {
 			return nil, errors.Join(err, fmt.Errorf("failed to read the full history (more than "+

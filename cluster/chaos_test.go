@@ -12,7 +12,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/chaos"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -56,8 +57,8 @@ type chaosRun struct {
 	apis           *chaosAPIs
 	near           []*chaosNear
 	streamFaults   *streamFaults
-	replacedCaches int            // number of near caches that were replaced
-	largeRecord    consent.Record // filler record for thrashing a cache
+	replacedCaches int          // number of near caches that were replaced
+	largeRecord    rules.Record // filler record for thrashing a cache
 
 	restored     *chaos.Restore // nil if no restore was requested
 	oldEpoch     uint64         // the epoch before the restore
@@ -134,7 +135,7 @@ func (r *chaosRun) prepare() {
 			chaos.Write{Kind: chaos.Withdraw},
 		)),
 	} {
-		if _, _, err := n.PutPolicy(ctx, consent.PolicyPut{
+		if _, _, err := n.PutPolicy(ctx, backend.PolicyPut{
 			Tenant: tenant, RequestID: newRequestID(r.tb), Document: []byte(document),
 		}); err != nil {
 			r.tb.Fatal(err)

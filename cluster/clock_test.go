@@ -12,6 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/clocktest"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/logtest"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -19,16 +21,16 @@ import (
 )
 
 // scopeWithdrawal returns a write with a single withdrawal that has no timestamp.
-func scopeWithdrawal(tb testing.TB, subject string) consent.Write {
+func scopeWithdrawal(tb testing.TB, subject string) backend.Write {
 	tb.Helper()
 	w := grant(tb, subject)
-	w.Events[0].Event = consent.Event{Kind: consent.Withdrawn, Scope: w.Events[0].Event.Scope}
+	w.Events[0].Event = event.Event{Kind: event.Withdrawn, Scope: w.Events[0].Event.Scope}
 	return w
 }
 
 // checkLastEvent checks the kind and timestamps of a subject's latest event. The event must be
 // future-dated only if ahead is set, because it then follows an event from a skewed clock.
-func checkLastEvent(t *testing.T, n *Node, subject string, kind consent.EventKind, ahead bool) {
+func checkLastEvent(t *testing.T, n *Node, subject string, kind event.Kind, ahead bool) {
 	t.Helper()
 	events := historyOf(t, n, subject)
 	last := events[len(events)-1]
@@ -96,9 +98,9 @@ func TestWritesResumeAfterClockCorrection(t *testing.T) {
 						ahead = false
 					}
 					mustWrite(t, n, grant(t, subject))
-					checkLastEvent(t, n, subject, consent.Granted, ahead)
+					checkLastEvent(t, n, subject, event.Granted, ahead)
 					mustWrite(t, n, scopeWithdrawal(t, subject))
-					checkLastEvent(t, n, subject, consent.Withdrawn, ahead)
+					checkLastEvent(t, n, subject, event.Withdrawn, ahead)
 				}
 			})
 		}
@@ -135,7 +137,7 @@ func TestOneClockOfThreeIsOff(t *testing.T) {
 				for _, id := range c.ids {
 					began := consent.TimeOf(time.Now())
 					subject := leader + id
-					for _, w := range []consent.Write{
+					for _, w := range []backend.Write{
 						grant(t, subject), scopeWithdrawal(t, subject),
 					} {
 						r := mustWrite(t, c.node(id), w)
@@ -149,7 +151,7 @@ func TestOneClockOfThreeIsOff(t *testing.T) {
 							t.Fatal(err)
 						}
 					}
-					checkLastEvent(t, c.node(id), subject, consent.Withdrawn, false)
+					checkLastEvent(t, c.node(id), subject, event.Withdrawn, false)
 				}
 			}
 			for _, id := range c.ids {

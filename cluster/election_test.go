@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/logtest"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -79,7 +79,7 @@ func TestMajorityElects(t *testing.T) {
 func wantWithdrawal(t *testing.T, n *Node, subject string) {
 	t.Helper()
 	events := historyOf(t, n, subject)
-	if len(events) == 0 || events[len(events)-1].Event.Kind != consent.Withdrawn {
+	if len(events) == 0 || events[len(events)-1].Event.Kind != event.Withdrawn {
 		t.Errorf("history of %s on %s = %v, want a withdrawal as the last event",
 			subject, n.ID(), events)
 	}

@@ -8,6 +8,8 @@ import (
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/google/uuid"
 )
 
@@ -27,16 +29,16 @@ func ExampleOpen() {
 	for node.Ready() != nil {
 		<-time.After(10 * time.Millisecond)
 	}
-	result, err := node.Write(ctx, consent.Write{
-		Tenant: "shop", RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
-		Events: []consent.SubjectEvent{
-			{Subject: "anna@example.org", Event: consent.Event{Kind: consent.Withdrawn}},
+	result, err := node.Write(ctx, backend.Write{
+		Tenant: "shop", RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
+		Events: []event.SubjectEvent{
+			{Subject: "anna@example.org", Event: event.Event{Kind: event.Withdrawn}},
 		},
 	})
 	if err != nil {
 		panic(err)
 	}
 	view, err := node.View(ctx, consent.Consistency{AtLeast: result.Revision})
-	fmt.Println(result.Effects[0] == consent.Applied, view.Revision == result.Revision, err)
+	fmt.Println(result.Effects[0] == event.Applied, view.Revision == result.Revision, err)
 	// Output: true true <nil>
 }

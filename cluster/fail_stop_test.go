@@ -20,6 +20,9 @@ import (
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/failstop"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
@@ -289,12 +292,12 @@ func (f *fault) write(n *Node, writes int) error {
 			return err
 		}
 		subject := fmt.Sprintf("subject %d of %s", i, id)
-		event := consent.Event{
-			Kind: consent.Withdrawn, Evidence: consent.Evidence{Source: strings.Repeat("x", 200)},
+		ev := event.Event{
+			Kind: event.Withdrawn, Evidence: event.Evidence{Source: strings.Repeat("x", 200)},
 		}
-		if _, err := n.Write(ctx, consent.Write{
-			Tenant: "shop", RequestID: consent.RequestID(id),
-			Events: []consent.SubjectEvent{{Subject: subject, Event: event}},
+		if _, err := n.Write(ctx, backend.Write{
+			Tenant: "shop", RequestID: backend.RequestID(id),
+			Events: []event.SubjectEvent{{Subject: subject, Event: ev}},
 		}); err != nil {
 			return err
 		}
@@ -323,7 +326,7 @@ func (f *fault) checkRecovery() error {
 		return fmt.Errorf("View() after the restart: %w", err)
 	}
 	for _, subject := range f.acked {
-		record, err := n.Record(ctx, view.Tenants["shop"], subject, new(consent.Buffer))
+		record, err := n.Record(ctx, view.Tenants["shop"], subject, new(rules.Buffer))
 		if err != nil || record == nil {
 			return fmt.Errorf("record of %s is missing after the restart: %w", subject, err)
 		}

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/membership/health"
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/rules/version"
 )
 
 // finalizeInterval is how often FinalizeUpgrade polls the members.
@@ -26,7 +26,7 @@ func (n *Node) FinalizeUpgrade(ctx context.Context) error {
 
 	// The other members learn the finalized rules version by polling this replica. Wait for them.
 	isBehind := func(m health.Member) bool {
-		return m.Report != nil && consent.Rules(m.Report.GetFinalRules()) < n.hold.Final()
+		return m.Report != nil && version.Rules(m.Report.GetFinalRules()) < n.hold.Final()
 	}
 	for slices.ContainsFunc(n.clusterHealth(ctx).Members, isBehind) {
 		if err := ctxsleep.For(ctx, finalizeInterval); err != nil {

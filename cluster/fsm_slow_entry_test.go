@@ -10,7 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/cluster/internal/datadir"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/store"
@@ -49,7 +50,7 @@ func TestKilledWhileApplying(t *testing.T) {
 	disk := new(slowHistory)
 	c := newCluster(t, 1, 0, func(o *Options) { o.FS, o.tuning.skipSummaries = disk, true })
 	long := grant(t, "anna")
-	long.Events[0].Event = consent.Event{Kind: consent.Withdrawn}
+	long.Events[0].Event = event.Event{Kind: event.Withdrawn}
 	long.Events = slices.Repeat(long.Events, 1000) // spans several ledger blocks
 	mustWrite(t, c.node(c.leader()), long)
 	for _, isKill := range []bool{false, true, false} {
@@ -59,7 +60,7 @@ func TestKilledWhileApplying(t *testing.T) {
 		disk.block()
 		var written sync.WaitGroup
 		command := store.EncodeCommand(store.Command{ // bypass admission, which reads the history
-			Write: n.spellings.Command(grant(t, "anna")), Rules: consent.NewestRules,
+			Write: n.spellings.Command(grant(t, "anna")), Rules: version.NewestRules,
 		})
 		written.Go(func() { _, _ = n.proposals.ProposeEntry(command) })
 		testwait.For(t, "the slow entry to be recorded", func() bool {

@@ -9,6 +9,8 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 )
@@ -29,7 +31,7 @@ const (
 // the response comes from a replica, which has no record of these subjects.
 type largeRecordConn struct {
 	*faultyConn
-	record consent.Record
+	record rules.Record
 }
 
 var _ grpc.ClientConnInterface = (*largeRecordConn)(nil)
@@ -66,17 +68,17 @@ func (s *streamWithoutFills) RecvMsg(m any) error {
 }
 
 // newLargeRecord returns a record with largeRecordPermissions withdrawn permissions.
-func newLargeRecord(tb testing.TB, tenant uint32) consent.Record {
+func newLargeRecord(tb testing.TB, tenant uint32) rules.Record {
 	tb.Helper()
-	e := consent.Event{Kind: consent.Withdrawn, OccurredAt: consent.TimeOf(time.Now())}
+	e := event.Event{Kind: event.Withdrawn, OccurredAt: consent.TimeOf(time.Now())}
 	for i := range largeRecordPermissions {
 		e.Scope.Permissions = append(e.Scope.Permissions, fmt.Sprintf("p%d", i))
 	}
-	names, err := (*consent.Names)(nil).AddScope(e.Scope)
+	names, err := (*event.Names)(nil).AddScope(e.Scope)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	record, _ := consent.Fold(nil, e, consent.FoldContext{Tenant: tenant, Names: names, Index: 1})
+	record, _ := rules.Fold(nil, e, rules.FoldContext{Tenant: tenant, Names: names, Index: 1})
 	if err := record.Validate(); err != nil || len(record) < largeRecordPermissions {
 		tb.Fatalf("record has %d words, Validate() = %v, want at least %d words and nil",
 			len(record), err, largeRecordPermissions)

@@ -9,6 +9,9 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/store"
 )
 
@@ -21,7 +24,7 @@ type randomLog struct {
 	terms        uint64
 	proposed     []store.Command // earlier commands, for simulating retries
 	restore      []store.RestoreCommand
-	restoreRules consent.Rules
+	restoreRules version.Rules
 	lateRestores []store.RestoreCommand // first chunks of past restores
 }
 
@@ -94,8 +97,8 @@ func (l *randomLog) planRestore(stream []byte) {
 		stream[l.rng.IntN(len(stream))] ^= 1
 	}
 	begin := store.RestoreCommand{Epoch: l.rng.Uint64() | 1, Replace: l.rng.IntN(8) > 0}
-	l.restoreRules = [...]consent.Rules{
-		consent.FirstRules, consent.FourthRules, consent.NewestRules, consent.NewestRules,
+	l.restoreRules = [...]version.Rules{
+		version.FirstRules, version.FourthRules, version.NewestRules, version.NewestRules,
 	}[l.rng.IntN(4)]
 	size := len(stream)/(1+l.rng.IntN(4)) + 1
 	for piece := range slices.Chunk(stream, size) {
@@ -131,7 +134,7 @@ func (l *randomLog) command() store.Command {
 		return l.policy()
 	case 6:
 		return l.write(
-			[...]consent.RequestID{{}, l.id(-20 * 60 * 1000), l.id(20 * 60 * 1000)}[l.rng.IntN(3)],
+			[...]backend.RequestID{{}, l.id(-20 * 60 * 1000), l.id(20 * 60 * 1000)}[l.rng.IntN(3)],
 			1,
 		)
 	case 7:
@@ -151,7 +154,7 @@ func (l *randomLog) command() store.Command {
 }
 
 // id returns a new request id whose timestamp is l.stamp+after.
-func (l *randomLog) id(after consent.Time) (id consent.RequestID) {
+func (l *randomLog) id(after consent.Time) (id backend.RequestID) {
 	l.ids++
 	binary.BigEndian.PutUint64(id[:], uint64(l.stamp+after)<<16|7<<12)
 	binary.BigEndian.PutUint64(id[8:], 2<<62|l.ids)
@@ -177,7 +180,7 @@ func (l *randomLog) policy() store.Command {
 	}
 	c := store.Command{Policy: &store.PolicyCommand{
 		Tenant: l.tenant(), RequestID: l.id(0), Document: []byte(document),
-		ETag: [...]string{"", "", consent.ETagNone, "1-0"}[l.rng.IntN(4)],
+		ETag: [...]string{"", "", backend.ETagNone, "1-0"}[l.rng.IntN(4)],
 	}}
 	l.proposed = append(l.proposed, c)
 	return c
@@ -187,7 +190,7 @@ func (l *randomLog) tenant() string {
 	return [...]string{"shop", "shop", "shop", "bank"}[l.rng.IntN(4)]
 }
 
-func (l *randomLog) write(id consent.RequestID, events int) store.Command {
+func (l *randomLog) write(id backend.RequestID, events int) store.Command {
 	w := &store.WriteCommand{Tenant: l.tenant(), RequestID: id}
 	for range events {
 		w.Events = append(w.Events, store.KeyedEvent{
@@ -196,10 +199,10 @@ func (l *randomLog) write(id consent.RequestID, events int) store.Command {
 	}
 	c := store.Command{Write: w}
 	if l.rng.IntN(3) == 0 {
-		w.Caller, c.Rules = fmt.Sprint("caller-", l.rng.IntN(3)), consent.SecondRules
+		w.Caller, c.Rules = fmt.Sprint("caller-", l.rng.IntN(3)), version.SecondRules
 	}
 	if l.rng.IntN(3) == 0 {
-		w.Import, w.ImportNumber, c.Rules = true, l.importNumber(), consent.FourthRules
+		w.Import, w.ImportNumber, c.Rules = true, l.importNumber(), version.FourthRules
 		w.Rows = make([]uint64, len(w.Events))
 	}
 	l.proposed = append(l.proposed, c)
@@ -219,7 +222,7 @@ func (l *randomLog) undo() store.Command {
 	for range l.rng.IntN(8) {
 		c.Subjects = append(c.Subjects, randomKey(c.Tenant, l.rng.IntN(8)))
 	}
-	return store.Command{Import: c, Rules: consent.FourthRules}
+	return store.Command{Import: c, Rules: version.FourthRules}
 }
 
 // randomKey returns the pseudonym of a tenant's subject.
@@ -229,19 +232,19 @@ func randomKey(tenant string, number int) store.Key {
 
 // event returns a random event, which may be backdated, tied with another event's timestamp, or
 // new.
-func (l *randomLog) event() consent.Event {
-	e := consent.Event{
-		Kind: consent.EventKind(1 + l.rng.IntN(int(consent.Erased))),
-		Evidence: consent.Evidence{
-			NoticeVersion: uint32(l.rng.IntN(3)), Method: consent.Method(l.rng.IntN(2)),
+func (l *randomLog) event() event.Event {
+	e := event.Event{
+		Kind: event.Kind(1 + l.rng.IntN(int(event.Erased))),
+		Evidence: event.Evidence{
+			NoticeVersion: uint32(l.rng.IntN(3)), Method: event.Method(l.rng.IntN(2)),
 			Reference: "form",
 		},
-		Scope: consent.Scope{Permissions: []string{
+		Scope: event.Scope{Permissions: []string{
 			[...]string{"newsletter/email", "newsletter/phone", "ads/post", "crm"}[l.rng.IntN(4)],
 		}},
 	}
 	if l.rng.IntN(3) == 0 {
-		e.Kind = consent.Granted
+		e.Kind = event.Granted
 	}
 	switch l.rng.IntN(5) {
 	case 0:
@@ -251,7 +254,7 @@ func (l *randomLog) event() consent.Event {
 	case 2:
 		e.OccurredAt = l.stamp + day
 	}
-	if e.Kind == consent.Granted && l.rng.IntN(4) == 0 {
+	if e.Kind == event.Granted && l.rng.IntN(4) == 0 {
 		e.Terms.ExpiresAt = l.stamp + day
 	}
 	return e
@@ -267,10 +270,10 @@ func (l *randomLog) fullRecord() []store.Command {
 			names[i] = fmt.Sprintf("p%d/email", 64*batch+i)
 		}
 		for notice := range uint32(4) { // no grant subsumes another
-			e := consent.Event{
-				Kind: consent.Granted, Evidence: consent.Evidence{NoticeVersion: 9 - notice},
-				Scope: consent.Scope{Permissions: names},
-				Terms: consent.Terms{ValidFrom: l.stamp, ExpiresAt: l.stamp + day},
+			e := event.Event{
+				Kind: event.Granted, Evidence: event.Evidence{NoticeVersion: 9 - notice},
+				Scope: event.Scope{Permissions: names},
+				Terms: event.Terms{ValidFrom: l.stamp, ExpiresAt: l.stamp + day},
 			}
 			full.Events = append(full.Events, store.KeyedEvent{
 				Key: randomKey("shop", 99), Event: e,

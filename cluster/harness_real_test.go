@@ -9,13 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
-
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/server"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 )
 
 // realCluster runs production replicas in a single process, with a real disk and real loopback
@@ -165,7 +164,7 @@ func (r *realReplica) wantReady(started <-chan error) {
 // putPolicy installs a policy with the permission newsletter/email for the tenant "shop".
 func (c *realCluster) putPolicy() {
 	c.tb.Helper()
-	put := consent.PolicyPut{
+	put := backend.PolicyPut{
 		Tenant: "shop", RequestID: newRequestID(c.tb),
 		Document: []byte("purposes: {newsletter: {channels: {email: {bases: [consent]}}}}\n"),
 	}

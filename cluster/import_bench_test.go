@@ -10,10 +10,11 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // importEvents is the minimum number of events per import command.
@@ -68,15 +69,15 @@ func importCommands(tb testing.TB, n *Node, commands int) {
 }
 
 // newSubjectGrants returns a write with grants for new subjects.
-func newSubjectGrants(tb testing.TB, events int) consent.Write {
+func newSubjectGrants(tb testing.TB, events int) backend.Write {
 	tb.Helper()
 	w := grant(tb, "")
-	event := w.Events[0].Event
-	event.OccurredAt = consent.TimeOf(time.Now().Add(-time.Hour))
-	w.Events = make([]consent.SubjectEvent, events)
+	ev := w.Events[0].Event
+	ev.OccurredAt = consent.TimeOf(time.Now().Add(-time.Hour))
+	w.Events = make([]event.SubjectEvent, events)
 	last := lastSubject.Add(int64(events))
 	for i := range w.Events {
-		w.Events[i] = consent.SubjectEvent{Subject: importedSubject(last - int64(i)), Event: event}
+		w.Events[i] = event.SubjectEvent{Subject: importedSubject(last - int64(i)), Event: ev}
 	}
 	return w
 }
@@ -125,7 +126,7 @@ func sendRows(stream consentv1.RecordService_ImportEventsClient, rows int) error
 		return err
 	}
 	const inMessage = 1000
-	event := &consentv1.Event{
+	ev := &consentv1.Event{
 		Kind: consentv1.EventKind_EVENT_KIND_GRANTED, OccurredAt: timestamppb.New(
 			time.Now().Add(-time.Hour),
 		),
@@ -141,8 +142,8 @@ func sendRows(stream consentv1.RecordService_ImportEventsClient, rows int) error
 			message.Rows = append(message.Rows, &consentv1.ImportRow{
 				Row: uint64(next),
 				Events: []*consentv1.Event{{
-					Subject: importedSubject(lastSubject.Add(1)), Kind: event.Kind,
-					OccurredAt: event.OccurredAt, Scope: event.Scope, Evidence: event.Evidence,
+					Subject: importedSubject(lastSubject.Add(1)), Kind: ev.Kind,
+					OccurredAt: ev.OccurredAt, Scope: ev.Scope, Evidence: ev.Evidence,
 				}},
 			})
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // Only the leader proposes retention entries, and it continues until no more data is due for
@@ -15,7 +16,7 @@ func TestRetention(t *testing.T) {
 	due := 3
 	nextDue := func() consent.Time {
 		if due == 0 {
-			return consent.MaxTime
+			return event.MaxTime
 		}
 		due--
 		return 1
@@ -25,7 +26,7 @@ func TestRetention(t *testing.T) {
 	if got := n.store.Applied() - before; got != 3 || due != 0 {
 		t.Errorf("removeDue() applied %d entries, want 3", got)
 	}
-	if next := n.store.NextDue(); next <= consent.MaxTime {
+	if next := n.store.NextDue(); next <= event.MaxTime {
 		t.Errorf("NextDue() with nothing due = %s, want a time after MaxTime", next)
 	}
 

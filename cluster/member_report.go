@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/version"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -170,7 +170,7 @@ func (n *Node) agreementWarning() string {
 		return ""
 	}
 
-	outdated := n.notes.OlderThan(consent.OldestRules, n.servers())
+	outdated := n.notes.OlderThan(version.OldestRules, n.servers())
 	switch {
 	case n.store.Agreement() == store.Migrated && len(outdated) > 0:
 		return "upgraded from an older release: checks are unavailable until the replicas have " +

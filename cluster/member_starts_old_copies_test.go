@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/membership/clonecheck"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -184,7 +185,7 @@ func TestLastCopiesWithoutMajority(t *testing.T) {
 			c.restoreFrom(id, "n1")
 			for _, subject := range []string{"anna", "bert"} {
 				if events := historyOf(t, c.node("n1"), subject); len(events) != 1 ||
-					events[0].Event.Kind != consent.Withdrawn {
+					events[0].Event.Kind != event.Withdrawn {
 					t.Errorf("after restoring from %s, historyOf(%s) = %v, want one withdrawal",
 						id, subject, events)
 				}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/store"
 )
 
@@ -32,7 +33,7 @@ func limitedCluster(t *testing.T) (c *testCluster, setUsed func(id string, mebib
 	}
 }
 
-func wantMemoryFull(t *testing.T, n *Node, w consent.Write, text string) {
+func wantMemoryFull(t *testing.T, n *Node, w backend.Write, text string) {
 	t.Helper()
 	_, err := n.Write(t.Context(), w)
 	isRejected := errors.Is(err, consent.ErrStorageFull) &&

@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -71,8 +72,8 @@ type powerLossTest struct {
 
 // recordedWrite is a write with its result.
 type recordedWrite struct {
-	write  consent.Write
-	result consent.WriteResult
+	write  backend.Write
+	result backend.WriteResult
 	err    error
 }
 
@@ -175,7 +176,7 @@ func (p *powerLossTest) record(w recordedWrite) {
 // repeatLater records an unacknowledged write, which the test retries after the restart as a client
 // would.
 func (p *powerLossTest) repeatLater(w recordedWrite) {
-	w.result = consent.WriteResult{}
+	w.result = backend.WriteResult{}
 	p.recorded = append(p.recorded, w)
 }
 

@@ -11,14 +11,15 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // erasedInLog returns the options of a crashed replica and the write that recorded Anna's consent.
 // Her erasure is in the log but not in the ledger. The ledger contains the key check value only if
 // isSynced is true.
-func erasedInLog(t *testing.T, isSynced bool) (Options, consent.Write) {
+func erasedInLog(t *testing.T, isSynced bool) (Options, backend.Write) {
 	t.Helper()
 	c := newCluster(t, 1, 0, nil)
 	n := c.node(c.leader())
@@ -40,7 +41,7 @@ func erasedInLog(t *testing.T, isSynced bool) (Options, consent.Write) {
 func erase(t *testing.T, n *Node, subject string) {
 	t.Helper()
 	erasure := grant(t, subject)
-	erasure.Events[0].Event = consent.Event{Kind: consent.Erased}
+	erasure.Events[0].Event = event.Event{Kind: event.Erased}
 	mustWrite(t, n, erasure)
 }
 
@@ -55,12 +56,12 @@ func (c *testCluster) offline(id string) OfflineOptions {
 }
 
 // wantStillErased replays Anna's erased consent and verifies that it isn't recorded.
-func wantStillErased(t *testing.T, n *Node, form consent.Write) {
+func wantStillErased(t *testing.T, n *Node, form backend.Write) {
 	t.Helper()
 	form.RequestID = newRequestID(t)
 	mustWrite(t, n, form)
 	for _, recorded := range historyOf(t, n, "anna") {
-		if recorded.Event.Kind == consent.Granted {
+		if recorded.Event.Kind == event.Granted {
 			t.Errorf("history contains grant %+v, want the replay of an erased consent to be "+
 				"ignored", recorded)
 		}
@@ -69,7 +70,7 @@ func wantStillErased(t *testing.T, n *Node, form consent.Write) {
 
 // wantErasedAfterOffline runs BackUpStopped and ForceNewCluster, and verifies that both resulting
 // clusters still ignore a replay of Anna's erased consent.
-func wantErasedAfterOffline(t *testing.T, replica Options, o OfflineOptions, form consent.Write) {
+func wantErasedAfterOffline(t *testing.T, replica Options, o OfflineOptions, form backend.Write) {
 	t.Helper()
 	var backup bytes.Buffer
 	if _, err := BackUpStopped(t.Context(), o, &backup); err != nil {

@@ -27,7 +27,7 @@ type Peers interface {
 	Cover(ctx context.Context, leader Peer) (uint64, error)
 	// Propose sends encoded commands to the leader and returns their results. consent.ErrUnreached
 	// means that the call wasn't delivered; after any other error it may have been. The caller
-	// names in ctx (consent.CallersOf) are passed on to the leader.
+	// names in ctx (backend.CallersOf) are passed on to the leader.
 	Propose(ctx context.Context, leader Peer, commands [][]byte) (outcomes [][]byte, err error)
 	// Report returns a replica's state, from which its health is evaluated.
 	Report(ctx context.Context, of Peer) (*peerv1.ReportResponse, error)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -16,7 +17,7 @@ import (
 func signalCluster(t *testing.T) *testCluster {
 	t.Helper()
 	c := newCluster(t, 3, 0, nil)
-	_, _, err := c.node(c.leader()).PutPolicy(t.Context(), consent.PolicyPut{
+	_, _, err := c.node(c.leader()).PutPolicy(t.Context(), backend.PolicyPut{
 		Tenant: "shop", RequestID: newRequestID(t),
 		Document: []byte(
 			"purposes: {newsletter: {bases: [consent], gpc: objection, channels: {email: }}}"),

@@ -9,6 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/google/uuid"
 )
 
@@ -21,7 +23,7 @@ func TestRequestIDsWithCallerClockSkew(t *testing.T) {
 		11 * time.Minute, -20 * time.Minute, 48 * time.Hour, -56 * years,
 	} {
 		made := consent.TimeOf(time.Now().Add(by))
-		timed := func(w consent.Write) consent.Write {
+		timed := func(w backend.Write) backend.Write {
 			id := proposal.DeriveRequestID(w.RequestID, made)
 			w.RequestID = id
 			return w
@@ -35,7 +37,7 @@ func TestRequestIDsWithCallerClockSkew(t *testing.T) {
 				by, again.Revision, first.Revision)
 		}
 		_, err := n.Write(t.Context(), timed(grant(t, "anna")))
-		var timeErr *consent.RequestTimeError
+		var timeErr *backend.RequestTimeError
 		if !isRequestTimeError(err) || !errors.As(err, &timeErr) ||
 			(timeErr.Made-made).Abs() > requestIDStep ||
 			(timeErr.Now-first.Stamp).Abs() > requestIDStep {
@@ -61,18 +63,18 @@ func TestRequestIDWithoutTime(t *testing.T) {
 		for i := range 2 {
 			mustWrite(t, n, grant(t, "anna"))
 			w := scopeWithdrawal(t, "anna")
-			w.RequestID = consent.RequestID(id)
+			w.RequestID = backend.RequestID(id)
 			mustWrite(t, n, w)
 			events := historyOf(t, n, "anna")
-			if last := events[len(events)-1].Event.Kind; last != consent.Withdrawn {
+			if last := events[len(events)-1].Event.Kind; last != event.Withdrawn {
 				t.Errorf("%s, opt-out %d: latest event = %s, want Withdrawn", name, i, last)
 			}
 		}
 		another := scopeWithdrawal(t, "bert "+name)
-		another.RequestID = consent.RequestID(id)
+		another.RequestID = backend.RequestID(id)
 		mustWrite(t, n, another)
 		g := grant(t, "anna")
-		g.RequestID = consent.RequestID(id)
+		g.RequestID = backend.RequestID(id)
 		if _, err := n.Write(t.Context(), g); err == nil {
 			t.Errorf("%s: Write(grant with a non-v7 request id) succeeded, want an error", name)
 		}
@@ -99,7 +101,7 @@ func TestRepeatsWhileTheClockIsSlow(t *testing.T) {
 	if _, err := n.Write(t.Context(), old); !isRequestTimeError(err) {
 		t.Errorf("Write(grant with an expired request id) = %v, want a request time error", err)
 	}
-	checkLastEvent(t, n, "anna", consent.Withdrawn, false)
+	checkLastEvent(t, n, "anna", event.Withdrawn, false)
 	now := grant(t, "carl")
 	now.RequestID = proposal.DeriveRequestID(now.RequestID, 0)
 	binary.BigEndian.PutUint32(now.RequestID[:], uint32(n.options.Now().UnixMilli()>>16))
@@ -117,13 +119,13 @@ func TestOldErasureIsntRepeated(t *testing.T) {
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
 	mustWrite(t, n, grant(t, "anna"))
 	erasure := scopeWithdrawal(t, "anna")
-	erasure.Events[0].Event = consent.Event{Kind: consent.Erased}
+	erasure.Events[0].Event = event.Event{Kind: event.Erased}
 	erasure.RequestID = proposal.DeriveRequestID(erasure.RequestID,
 		consent.TimeOf(time.Now().Add(-time.Hour)))
 	if _, err := n.Write(t.Context(), erasure); !errors.Is(err, consent.ErrRequestExpired) {
 		t.Errorf("Write(hour-old erasure) = %v, want ErrRequestExpired", err)
 	}
-	checkLastEvent(t, n, "anna", consent.Granted, false)
+	checkLastEvent(t, n, "anna", event.Granted, false)
 }
 
 // requestIDStep is the time window within which retries get the same derived id.

@@ -16,6 +16,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/eventcount"
+	"github.com/consentd/consentd/internal/rules/version"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -38,7 +39,7 @@ const (
 // idempotent.
 type restoreSender struct {
 	node    *Node
-	rules   consent.Rules        // rules version used to apply the restore
+	rules   version.Rules        // rules version used to apply the restore
 	command store.RestoreCommand // the template of the next command
 	members *restore.Barrier
 	// dropsDenials makes the last step count as a destructive change.
@@ -49,7 +50,7 @@ type restoreSender struct {
 
 // newRestoreSender returns a sender, which the caller must close.
 func newRestoreSender(
-	ctx context.Context, n *Node, rules consent.Rules, command store.RestoreCommand,
+	ctx context.Context, n *Node, rules version.Rules, command store.RestoreCommand,
 ) *restoreSender {
 	return &restoreSender{
 		node:    n,

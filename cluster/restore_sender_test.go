@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testlong"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/store"
@@ -119,7 +119,7 @@ func TestPiecesWaitForTheSlowestMember(t *testing.T) {
 		editor.set("l1", func(report *peerv1.ReportResponse) { report.Applied = 1 })
 
 		command := store.RestoreCommand{Epoch: 5, Replace: true}
-		sender := newRestoreSender(t.Context(), n, consent.NewestRules, command)
+		sender := newRestoreSender(t.Context(), n, version.NewestRules, command)
 		defer sender.close()
 		ctx, cancel := context.WithTimeout(t.Context(), 7500*time.Millisecond)
 		defer cancel()

@@ -9,6 +9,9 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -21,7 +24,7 @@ const (
 
 func putAdsPolicy(t *testing.T, n *Node, document string) error {
 	t.Helper()
-	_, _, err := n.PutPolicy(t.Context(), consent.PolicyPut{
+	_, _, err := n.PutPolicy(t.Context(), backend.PolicyPut{
 		Tenant: "shop", RequestID: newRequestID(t), Document: []byte(document),
 	})
 	return err
@@ -31,12 +34,12 @@ func putAdsPolicy(t *testing.T, n *Node, document string) error {
 // Deleting a thousand such ids takes several log entries.
 func writeOldRefusals(t *testing.T, n *Node, cookies int) {
 	t.Helper()
-	w := consent.Write{Tenant: "shop", RequestID: newRequestID(t)}
+	w := backend.Write{Tenant: "shop", RequestID: newRequestID(t)}
 	for i := range cookies {
-		w.Events = append(w.Events, consent.SubjectEvent{
+		w.Events = append(w.Events, event.SubjectEvent{
 			Subject: fmt.Sprint("cookie-", i),
-			Event: consent.Event{
-				Kind: consent.Refused, Scope: consent.Scope{Permissions: []string{"ads"}},
+			Event: event.Event{
+				Kind: event.Refused, Scope: event.Scope{Permissions: []string{"ads"}},
 				OccurredAt: consent.TimeOf(time.Now().AddDate(0, 0, -10)),
 			},
 		})
@@ -106,7 +109,7 @@ func TestRetentionSurvivesLeaderFailover(t *testing.T) {
 
 		// The leader's PolicyError is preserved when it is returned through a follower.
 		err := putAdsPolicy(t, follower, adsPolicy+"    proof_required: false\n")
-		if _, ok := errors.AsType[*consent.PolicyError](err); !ok {
+		if _, ok := errors.AsType[*policy.Error](err); !ok {
 			t.Errorf("PutPolicy(policy that depends on deleted refusals) = %v, want a PolicyError",
 				err)
 		}
@@ -161,7 +164,7 @@ func TestPurgeThroughFollower(t *testing.T) {
 		}
 		for _, token := range []string{"nonsense", "1-1", counted.GetToken() + "0"} {
 			_, err := purge(token, false)
-			if _, ok := errors.AsType[*consent.EventError](err); !ok {
+			if _, ok := errors.AsType[*event.EventError](err); !ok {
 				t.Errorf("PurgeTenant(token %q) = %v, want an EventError", token, err)
 			}
 		}

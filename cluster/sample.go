@@ -3,14 +3,15 @@ package cluster
 import (
 	"context"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // SampleRecords is like EachRecord, but visits a random sample until shouldStop returns true. It
 // returns the fraction of the tenant's records that were sampled, in (0, 1].
 func (n *Node) SampleRecords(
-	ctx context.Context, tenant *consent.Tenant, shouldStop func() bool,
-	visit func(consent.Record) error,
+	ctx context.Context, tenant *policy.Tenant, shouldStop func() bool,
+	visit func(rules.Record) error,
 ) (fraction float64, err error) {
 	// Check for cancellation in the stop condition, because the scan may run for a long time
 	// without calling the visit callback.

@@ -5,8 +5,11 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/subjectid"
 )
 
@@ -18,17 +21,17 @@ func TestAddressSpellings(t *testing.T) {
 	if _, err := n.Write(t.Context(), grant(t, kept)); err != nil {
 		t.Fatal(err)
 	}
-	state := func(subject string) consent.State {
+	state := func(subject string) rules.State {
 		t.Helper()
 		view, err := n.View(t.Context(), consent.Consistency{Full: true})
 		if err != nil {
 			t.Fatal(err)
 		}
 		tenant := view.Tenants["shop"]
-		id := tenant.Names.ID(consent.PermissionName, "newsletter/email")
-		p := &consent.Permission{ID: id}
+		id := tenant.Names.ID(event.PermissionName, "newsletter/email")
+		p := &policy.Permission{ID: id}
 		p.PurposeID, p.ChannelID = tenant.Names.Parts(id)
-		var buffer consent.Buffer
+		var buffer rules.Buffer
 		record, err := n.Record(t.Context(), tenant, subject, &buffer)
 		if err != nil {
 			t.Fatal(err)
@@ -38,7 +41,7 @@ func TestAddressSpellings(t *testing.T) {
 			t.Errorf("OwnRecord(%q) = %v, %v, %v, want both records to be %v",
 				subject, own, served, err, record)
 		}
-		block := new(consent.Block)
+		block := new(rules.Block)
 		if err := n.Records(t.Context(), tenant, []string{subject}, block); err != nil {
 			t.Fatal(err)
 		}
@@ -48,7 +51,7 @@ func TestAddressSpellings(t *testing.T) {
 		}
 		return record.Consent(p).State
 	}
-	if got := state(canonical); got != consent.StateGiven {
+	if got := state(canonical); got != rules.StateGiven {
 		t.Errorf("state(canonical address) = %d, want StateGiven", got)
 	}
 	result, err := n.Write(t.Context(), withdrawal(t, canonical))
@@ -56,49 +59,49 @@ func TestAddressSpellings(t *testing.T) {
 		t.Fatalf("Write(withdrawal) = %+v, %v, want 1 effect", result, err)
 	}
 	for _, subject := range []string{canonical, kept} {
-		if got := state(subject); got != consent.StateWithdrawn {
+		if got := state(subject); got != rules.StateWithdrawn {
 			t.Errorf("state(%q) after the withdrawal = %d, want StateWithdrawn", subject, got)
 		}
 	}
-	checkHistory(t, n, canonical, consent.Granted, consent.Withdrawn)
+	checkHistory(t, n, canonical, event.Granted, event.Withdrawn)
 
-	write := func(kind consent.EventKind) {
+	write := func(kind event.Kind) {
 		t.Helper()
 		w := withdrawal(t, canonical)
-		w.Events[0].Event = consent.Event{Kind: kind}
+		w.Events[0].Event = event.Event{Kind: kind}
 		if _, err := n.Write(t.Context(), w); err != nil {
 			t.Fatal(err)
 		}
 	}
-	write(consent.Suppressed)
-	write(consent.Unsuppressed)
-	var buffer consent.Buffer
+	write(event.Suppressed)
+	write(event.Unsuppressed)
+	var buffer rules.Buffer
 	record, err := n.Record(t.Context(), n.store.Head().Tenants["shop"], canonical, &buffer)
 	if err != nil || record.SuppressedAt() != 0 {
 		t.Errorf("SuppressedAt() after Unsuppressed = %v (err = %v), want 0",
 			record.SuppressedAt(), err)
 	}
-	checkHistory(t, n, canonical, consent.Granted, consent.Withdrawn, consent.Suppressed,
-		consent.Unsuppressed)
+	checkHistory(t, n, canonical, event.Granted, event.Withdrawn, event.Suppressed,
+		event.Unsuppressed)
 }
 
 // An opt-out for an id that contains an email address also applies to the bare address, and reads
 // of the id include the address's record. Nothing else is shared between the two.
 func TestTextAroundAddresses(t *testing.T) {
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
-	record := func(subject string) consent.Record {
+	record := func(subject string) rules.Record {
 		t.Helper()
-		var buffer consent.Buffer
+		var buffer rules.Buffer
 		r, err := n.Record(t.Context(), n.store.Head().Tenants["shop"], subject, &buffer)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return slices.Clone(r)
 	}
-	write := func(subject string, kind consent.EventKind) {
+	write := func(subject string, kind event.Kind) {
 		t.Helper()
 		w := withdrawal(t, subject)
-		w.Events[0].Event = consent.Event{Kind: kind}
+		w.Events[0].Event = event.Event{Kind: kind}
 		if _, err := n.Write(t.Context(), w); err != nil {
 			t.Fatal(err)
 		}
@@ -120,14 +123,14 @@ func TestTextAroundAddresses(t *testing.T) {
 				t.Errorf("after a grant for %q, record(%q) = %v, want nil", id, address, own)
 			}
 		}
-		write(id, consent.Suppressed)
-		write(id, consent.Unsuppressed)
+		write(id, event.Suppressed)
+		write(id, event.Unsuppressed)
 		for _, address := range people {
 			if record(address).SuppressedAt() == 0 {
 				t.Errorf("after suppressing %q, SuppressedAt() for %q = 0, want non-zero",
 					id, address)
 			}
-			write(address, consent.Restricted)
+			write(address, event.Restricted)
 		}
 		if isRead := record(id).RestrictedAt() != 0; isRead != (len(people) == 1) {
 			t.Errorf("record(%q) after restricting %s: restricted = %t, want %t",
@@ -140,23 +143,23 @@ func TestTextAroundAddresses(t *testing.T) {
 // attributes don't.
 func TestRestrictiveAttributesApplyToEmbeddedAddress(t *testing.T) {
 	const text, address = "Eli <eli@example.com>", "eli@example.com"
-	child := consent.Date{Year: 2013, Month: 1, Day: 1}
-	adult := consent.Date{Year: 1980, Month: 1, Day: 1}
+	child := event.Date{Year: 2013, Month: 1, Day: 1}
+	adult := event.Date{Year: 1980, Month: 1, Day: 1}
 	yes, no, country := true, false, "DE"
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
-	record := func(subject string) consent.Record {
+	record := func(subject string) rules.Record {
 		t.Helper()
-		var buffer consent.Buffer
+		var buffer rules.Buffer
 		r, err := n.Record(t.Context(), n.store.Head().Tenants["shop"], subject, &buffer)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return slices.Clone(r)
 	}
-	set := func(subject string, a consent.Attributes) {
+	set := func(subject string, a event.Attributes) {
 		t.Helper()
 		w := grant(t, subject)
-		w.Events[0].Event = consent.Event{Kind: consent.AttributesSet, Attributes: a}
+		w.Events[0].Event = event.Event{Kind: event.AttributesSet, Attributes: a}
 		mustWrite(t, n, w)
 		mustWrite(t, n, w) // A retry must be idempotent.
 	}
@@ -164,43 +167,43 @@ func TestRestrictiveAttributesApplyToEmbeddedAddress(t *testing.T) {
 	if record("joe@example.com") == nil {
 		t.Error("record(bare address) after the tenant's first withdrawal = nil, want a record")
 	}
-	set(text, consent.Attributes{
+	set(text, event.Attributes{
 		GuardianAuthorised: &yes, AddressFromSale: &yes, OptOutNoticeGiven: &yes,
 		ContractActive: &yes, Business: &yes, LastSale: &adult,
-		Relationship: consent.RelationshipCustomer,
+		Relationship: event.RelationshipCustomer,
 	})
 	if r := record(address); r != nil {
 		t.Errorf("record(bare address) after setting permissive attributes = %v, want nil", r)
 	}
-	set(text, consent.Attributes{BirthDate: &child, Country: &country, ContractActive: &yes})
+	set(text, event.Attributes{BirthDate: &child, Country: &country, ContractActive: &yes})
 	if r := record(address); r.BirthDate() != child || r.Country() != [2]byte{'D', 'E'} ||
 		r.ContractActive() {
 		t.Errorf("got birth date %v, country %s, contract %t, want 2013-01-01, DE, false",
 			r.BirthDate(), r.Country(), r.ContractActive())
 	}
-	set(text, consent.Attributes{BirthDate: &adult})
-	set(text, consent.Attributes{BirthDate: &consent.Date{}})
+	set(text, event.Attributes{BirthDate: &adult})
+	set(text, event.Attributes{BirthDate: &event.Date{}})
 	if got := record(address).BirthDate(); got != child {
 		t.Errorf("BirthDate() = %v, want %v", got, child)
 	}
-	set(address, consent.Attributes{
-		ContractActive: &yes, Relationship: consent.RelationshipCustomer,
+	set(address, event.Attributes{
+		ContractActive: &yes, Relationship: event.RelationshipCustomer,
 	})
-	set(text, consent.Attributes{
-		ContractActive: &no, Relationship: consent.RelationshipFormerCustomer,
+	set(text, event.Attributes{
+		ContractActive: &no, Relationship: event.RelationshipFormerCustomer,
 	})
 	if r := record(address); r.ContractActive() ||
-		r.Relationship() != consent.RelationshipFormerCustomer {
+		r.Relationship() != event.RelationshipFormerCustomer {
 		t.Errorf("ContractActive(), Relationship() = %t, %v, want false, "+
 			"RelationshipFormerCustomer", r.ContractActive(), r.Relationship())
 	}
 }
 
 // checkHistory reads a subject's history one event per page and compares the event kinds with want.
-func checkHistory(t *testing.T, n *Node, subject string, want ...consent.EventKind) {
+func checkHistory(t *testing.T, n *Node, subject string, want ...event.Kind) {
 	t.Helper()
-	page := consent.HistoryPage{Limit: 1}
-	var kinds []consent.EventKind
+	page := backend.HistoryPage{Limit: 1}
+	var kinds []event.Kind
 	for more := true; more && len(kinds) <= len(want); {
 		events, follow, err := n.History(t.Context(), n.store.Head().Tenants["shop"], subject, page)
 		if err != nil {
@@ -247,8 +250,8 @@ func TestAllReadsMergeChangedIDsAlike(t *testing.T) {
 	mustWrite(t, n, form)
 
 	optOut := grant(t, "16")
-	optOut.Events[0].Event.Kind = consent.Withdrawn
-	optOut.Events[0].Event.Evidence = consent.Evidence{}
+	optOut.Events[0].Event.Kind = event.Withdrawn
+	optOut.Events[0].Event.Evidence = event.Evidence{}
 	mustWrite(t, n, optOut)
 
 	copied := grant(t, "16.0")
@@ -256,10 +259,10 @@ func TestAllReadsMergeChangedIDsAlike(t *testing.T) {
 	mustWrite(t, n, copied)
 
 	tenant := n.store.Head().Tenants["shop"]
-	p := &consent.Permission{ID: tenant.Names.ID(consent.PermissionName, "newsletter/email")}
+	p := &policy.Permission{ID: tenant.Names.ID(event.PermissionName, "newsletter/email")}
 	p.PurposeID, p.ChannelID = tenant.Names.Parts(p.ID)
 
-	checked, err := n.Record(t.Context(), tenant, "16.0", new(consent.Buffer))
+	checked, err := n.Record(t.Context(), tenant, "16.0", new(rules.Buffer))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -267,17 +270,17 @@ func TestAllReadsMergeChangedIDsAlike(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	past, err := n.PastRecord(t.Context(), tenant, "16.0", consent.MaxTime)
+	past, err := n.PastRecord(t.Context(), tenant, "16.0", event.MaxTime)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	for name, record := range map[string]consent.Record{
+	for name, record := range map[string]rules.Record{
 		"checked": checked, "own": own, "served": served,
 		"past own": past.Then.IDs[0].Own, "past served": past.Then.Served,
 		"own in hindsight": past.Today.IDs[0].Own, "served in hindsight": past.Today.Served,
 	} {
-		if got := record.Consent(p).State; got != consent.StateWithdrawn {
+		if got := record.Consent(p).State; got != rules.StateWithdrawn {
 			t.Errorf("%s record: state = %v, want StateWithdrawn", name, got)
 		}
 	}

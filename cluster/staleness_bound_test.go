@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -126,7 +127,7 @@ func TestMaxStalenessIsRefused(t *testing.T) {
 			{1900 * time.Millisecond, "the election timeout of n2, which is 500ms: set at least 2s"},
 		} {
 			_, err := n.SetMaxStaleness(t.Context(), tt.bound)
-			var fault *consent.EventError
+			var fault *event.EventError
 			if !errors.As(err, &fault) || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("SetMaxStaleness(%s) = %v, want an EventError containing %q",
 					tt.bound, err, tt.want)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -25,7 +26,7 @@ func newMigratedCluster(t *testing.T) *testCluster {
 
 	for _, id := range c.followers() {
 		n := c.node(id)
-		own := store.Command{Rules: consent.OldestRules, Write: n.spellings.Command(grant(t, id))}
+		own := store.Command{Rules: version.OldestRules, Write: n.spellings.Command(grant(t, id))}
 		entry := store.EncodeEntry(n.store.Head().Stamp+1, []store.Command{own})
 		if _, err := n.store.Apply(n.store.Applied()+1, entry); err != nil {
 			t.Fatal(err)

@@ -11,8 +11,11 @@ import (
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/eventcount"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/store"
 	"golang.org/x/sync/errgroup"
 )
@@ -57,7 +60,7 @@ func (n *Node) BeginImport(ctx context.Context, tenant string, number uint64) (u
 // fully consistent read. Counting an import's subjects stops at the value of the last argument.
 func (n *Node) Imports(
 	ctx context.Context, tenant string, newest uint64, limit, most int,
-) ([]consent.ListedImport, error) {
+) ([]backend.ListedImport, error) {
 	if _, err := n.View(ctx, consent.Consistency{Full: true}); err != nil {
 		return nil, err
 	}
@@ -67,7 +70,7 @@ func (n *Node) Imports(
 // PreviewUndo calls visit once for each record that undoing an import may change, including the
 // records of linked ids. It reads from disk and writes nothing.
 func (n *Node) PreviewUndo(
-	ctx context.Context, tenant string, number uint64, visit func(consent.RecordChange),
+	ctx context.Context, tenant string, number uint64, visit func(backend.RecordChange),
 ) error {
 	_, _, err := n.SampleUndo(ctx, tenant, number, func() bool { return false }, visit)
 	return err
@@ -77,7 +80,7 @@ func (n *Node) PreviewUndo(
 // shouldStop returns true. It returns the sample size, and the fraction sampled, in (0, 1].
 func (n *Node) SampleUndo(
 	ctx context.Context, tenant string, number uint64, shouldStop func() bool,
-	visit func(consent.RecordChange),
+	visit func(backend.RecordChange),
 ) (sampled int, fraction float64, err error) {
 	preview := undoPreview{
 		importUndo:       importUndo{node: n, tenant: tenant, number: number},
@@ -109,7 +112,7 @@ func (n *Node) SampleUndo(
 // undoPreview visits the records that an undo would change, page by page.
 type undoPreview struct {
 	importUndo
-	visit func(consent.RecordChange)
+	visit func(backend.RecordChange)
 	// visitedLinkedIDs is the set of ids already visited that aren't in the import but are linked
 	// to an imported id.
 	visitedLinkedIDs map[store.Key]bool
@@ -125,7 +128,7 @@ func (p *undoPreview) visitPage(subjects []store.Key) error {
 	}
 
 	// Skip records whose facts don't change, because no check would be affected.
-	maps.DeleteFunc(records, func(_ store.Key, change consent.RecordChange) bool {
+	maps.DeleteFunc(records, func(_ store.Key, change backend.RecordChange) bool {
 		return change.Before.EqualFacts(change.After)
 	})
 	for _, key := range subjects {
@@ -159,7 +162,7 @@ func keysOf(subjects []store.ImportedSubject) []store.Key {
 // limit must be at least 1.
 func (n *Node) UndoImport(
 	ctx context.Context, tenant string, number uint64, page string, limit int,
-	visit func(consent.UndoneSubject),
+	visit func(backend.UndoneSubject),
 ) (next string, revision consent.Revision, err error) {
 	if limit < 1 {
 		return "", revision, fmt.Errorf("invalid limit %d: must be at least 1", limit)
@@ -230,7 +233,7 @@ func (u importUndo) beginPage(ctx context.Context, isFirst bool) (consent.Revisi
 // subject and a revision for each command.
 func (u importUndo) undoPage(
 	ctx context.Context, subjects []store.ImportedSubject,
-) ([]consent.UndoneSubject, []consent.Revision, error) {
+) ([]backend.UndoneSubject, []consent.Revision, error) {
 	// A command also changes the records of linked ids, which may belong to another command. So
 	// read all records before the first command, and again after the last.
 	undone, linked, err := u.readPage(subjects)
@@ -269,16 +272,16 @@ func (u importUndo) undoPage(
 // records.
 func (u importUndo) readPage(
 	subjects []store.ImportedSubject,
-) (undone []consent.UndoneSubject, linked [][]store.Key, _ error) {
+) (undone []backend.UndoneSubject, linked [][]store.Key, _ error) {
 	isListed := make(map[store.Key]bool, len(subjects))
 	for _, subject := range subjects {
 		isListed[subject.Key] = true
 	}
 
-	undone = make([]consent.UndoneSubject, len(subjects))
+	undone = make([]backend.UndoneSubject, len(subjects))
 	linked = make([][]store.Key, len(subjects))
 	for i, subject := range subjects {
-		undone[i] = consent.UndoneSubject{Row: subject.Row, Before: u.node.copyRecord(subject.Key)}
+		undone[i] = backend.UndoneSubject{Row: subject.Row, Before: u.node.copyRecord(subject.Key)}
 		if !undone[i].Before.HasLinks() {
 			continue
 		}
@@ -292,7 +295,7 @@ func (u importUndo) readPage(
 				isListed[key] = true
 				linked[i] = append(linked[i], key)
 				undone[i].Linked = append(undone[i].Linked,
-					consent.RecordChange{Before: u.node.copyRecord(key)})
+					backend.RecordChange{Before: u.node.copyRecord(key)})
 			}
 		}
 	}
@@ -324,7 +327,7 @@ func (u importUndo) nextPage(subjects []store.ImportedSubject, limit int) (strin
 
 // undoAndDescribe reverts one batch of subjects, and sets their HasLater in undone.
 func (u importUndo) undoAndDescribe(
-	ctx context.Context, subjects []store.ImportedSubject, undone []consent.UndoneSubject,
+	ctx context.Context, subjects []store.ImportedSubject, undone []backend.UndoneSubject,
 ) (consent.Revision, error) {
 	keys := keysOf(subjects)
 	revision, err := u.commit(ctx, keys)
@@ -334,9 +337,9 @@ func (u importUndo) undoAndDescribe(
 
 	// Look for events recorded after the import, skipping subjects that have no events left.
 	var withEvents []int // indexes into keys
-	var buffer consent.Buffer
+	var buffer rules.Buffer
 	for i, key := range keys {
-		if u.node.store.Record(key, &buffer).Newest() != consent.MinTime {
+		if u.node.store.Record(key, &buffer).Newest() != event.MinTime {
 			withEvents = append(withEvents, i)
 		}
 	}
@@ -388,7 +391,7 @@ func (u importUndo) commitInHalves(
 }
 
 // copyRecord returns a copy of a subject's record.
-func (n *Node) copyRecord(key store.Key) consent.Record {
-	var buffer consent.Buffer
+func (n *Node) copyRecord(key store.Key) rules.Record {
+	var buffer rules.Buffer
 	return slices.Clone(n.store.Record(key, &buffer))
 }

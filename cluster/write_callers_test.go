@@ -11,6 +11,8 @@ import (
 
 	"github.com/consentd/consentd/cluster/chaos/released"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -35,7 +37,7 @@ func TestCallersInHistory(t *testing.T) {
 		c := newCluster(t, 3, 0, nil)
 		leader := c.node(c.leader())
 		testwait.For(t, "all versions to be known", func() bool {
-			return leader.rules.Allow(consent.NewestRules) == nil
+			return leader.rules.Allow(version.NewestRules) == nil
 		})
 		const writes = 60
 		caller := func(i int) string { return [...]string{"", "crm", "shop-web"}[i%3] }
@@ -47,7 +49,7 @@ func TestCallersInHistory(t *testing.T) {
 			writers.Go(func() {
 				ctx := t.Context()
 				if name := caller(i); name != "" {
-					ctx = consent.WithCaller(ctx, name)
+					ctx = backend.WithCaller(ctx, name)
 				}
 				if _, err := via.Write(ctx, w); err != nil {
 					t.Error(err)
@@ -65,7 +67,7 @@ func TestCallersInHistory(t *testing.T) {
 				}
 			}
 		}
-		_, err := c.node(c.followers()[0]).RemoveTenant(consent.WithCaller(t.Context(), "dpo"),
+		_, err := c.node(c.followers()[0]).RemoveTenant(backend.WithCaller(t.Context(), "dpo"),
 			&consentv1.RemoveTenantRequest{Tenant: "shop"})
 		if err != nil {
 			t.Fatal(err)
@@ -85,7 +87,7 @@ func TestCallerOfPolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, nil)
 		for _, id := range c.ids {
-			_, _, err := c.node(id).PutPolicy(consent.WithCaller(t.Context(), "dpo"), consent.PolicyPut{
+			_, _, err := c.node(id).PutPolicy(backend.WithCaller(t.Context(), "dpo"), backend.PolicyPut{
 				Tenant: "shop", RequestID: newRequestID(t),
 				Document: []byte("purposes: {" + id + ": {bases: [consent]}}\n"), Note: []byte("dpo"),
 			})
@@ -139,7 +141,7 @@ func TestCallersInMixedVersionCluster(t *testing.T) {
 		r.wantReady(r.start())
 	}
 	newer := c.replicas[1:]
-	ctx := consent.WithCaller(t.Context(), "crm")
+	ctx := backend.WithCaller(t.Context(), "crm")
 	write := func(subject string, want ...string) {
 		t.Helper()
 		for _, r := range newer {
@@ -174,8 +176,8 @@ func TestCallersInMixedVersionCluster(t *testing.T) {
 
 	first.wantReady(first.start())
 	testwait.For(t, "the upgrade to be known", func() bool {
-		return newer[0].rules.Allow(consent.NewestRules) == nil &&
-			newer[1].rules.Allow(consent.NewestRules) == nil
+		return newer[0].rules.Allow(version.NewestRules) == nil &&
+			newer[1].rules.Allow(version.NewestRules) == nil
 	})
 	newer = c.replicas
 	write("after the upgrade", "crm", "crm", "crm")

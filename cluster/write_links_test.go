@@ -6,19 +6,23 @@ import (
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc"
 )
 
-func linkOf(tb testing.TB, subject string, others ...string) consent.Write {
+func linkOf(tb testing.TB, subject string, others ...string) backend.Write {
 	tb.Helper()
 	w := grant(tb, subject)
-	w.Events[0].Event, w.Events[0].Linked = consent.Event{Kind: consent.Linked}, others
+	w.Events[0].Event, w.Events[0].Linked = event.Event{Kind: event.Linked}, others
 	return w
 }
 
@@ -30,7 +34,7 @@ func (c release010Conn) Invoke(
 	ctx context.Context, method string, args, reply any, opts ...grpc.CallOption,
 ) error {
 	if fill, isFill := args.(*consentv1.FillRequest); isFill {
-		fill.Rules = uint32(consent.FirstRules)
+		fill.Rules = uint32(version.FirstRules)
 	}
 	return c.ClientConnInterface.Invoke(ctx, method, args, reply, opts...)
 }
@@ -46,7 +50,7 @@ type release010Stream struct{ grpc.ClientStream }
 
 func (s release010Stream) SendMsg(m any) error {
 	if watch, isWatch := m.(*consentv1.WatchRequest); isWatch && watch.GetStart() != nil {
-		watch.GetStart().Rules = uint32(consent.FirstRules)
+		watch.GetStart().Rules = uint32(version.FirstRules)
 	}
 	return s.ClientStream.SendMsg(m)
 }
@@ -58,7 +62,7 @@ func TestLinkedEverywhere(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, nil)
-		if _, _, err := c.node("n1").PutPolicy(t.Context(), consent.PolicyPut{
+		if _, _, err := c.node("n1").PutPolicy(t.Context(), backend.PolicyPut{
 			Tenant: "shop", RequestID: newRequestID(t),
 			Document: []byte("purposes: {newsletter: {bases: [consent], channels: {email: {}}}}\n"),
 		}); err != nil {
@@ -87,7 +91,7 @@ func TestLinkedEverywhere(t *testing.T) {
 				if err != nil {
 					return false, err
 				}
-				var buf consent.Buffer
+				var buf rules.Buffer
 				record, err := node.Record(t.Context(), view.Tenants["shop"], subject, &buf)
 				return allowsEmail(view.Tenants["shop"], record), err
 			}
@@ -116,18 +120,18 @@ func TestLinkedEverywhere(t *testing.T) {
 				}
 			}
 		}
-		var written consent.WriteResult
+		var written backend.WriteResult
 		for _, id := range ids {
 			written = mustWrite(t, c.node("n1"), grant(t, id))
 		}
 		check("before the link", written.Revision, true)
 		link := linkOf(t, ids[0], ids[1], ids[2])
 		preview, err := c.node("n3").Preview(t.Context(), link)
-		if err != nil || len(preview.Effects) != 1 || preview.Effects[0] != consent.Applied {
+		if err != nil || len(preview.Effects) != 1 || preview.Effects[0] != event.Applied {
 			t.Errorf("Preview(link) = %+v, %v, want one Applied effect", preview, err)
 		}
 		written = mustWrite(t, c.node("n2"), link)
-		if len(written.Effects) != 1 || written.Effects[0] != consent.Applied {
+		if len(written.Effects) != 1 || written.Effects[0] != event.Applied {
 			t.Errorf("Write(link) effects = %v, want [Applied]", written.Effects)
 		}
 		check("with the link", written.Revision, true)
@@ -137,10 +141,10 @@ func TestLinkedEverywhere(t *testing.T) {
 	})
 }
 
-func allowsEmail(t *consent.Tenant, r consent.Record) bool {
+func allowsEmail(t *policy.Tenant, r rules.Record) bool {
 	now := consent.TimeOf(time.Now()) + 1000
-	return consent.Decide(
-		t.Policy.Permission("newsletter/email"), r, consent.Question{}, now).Allowed
+	return rules.Decide(
+		t.Policy.Permission("newsletter/email"), r, rules.Question{}, now).Allowed
 }
 
 // TestLinkedSpellings links an address whose opt-out was recorded by release 0.1.0 under a
@@ -154,18 +158,18 @@ func TestLinkedSpellings(t *testing.T) {
 	tenant := n.store.Head().Tenants["shop"]
 	withdrawn := func() consent.Time {
 		t.Helper()
-		var buf consent.Buffer
+		var buf rules.Buffer
 		record, err := n.Record(t.Context(), tenant, other, &buf)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return record.Mark(consent.MarkWithdrawn, &consent.Permission{})
+		return record.Mark(rules.MarkWithdrawn, &policy.Permission{})
 	}
 	if withdrawn() == 0 {
 		t.Error("linked id has no withdrawal, want the one recorded under the legacy address")
 	}
 	w, first := grant(t, canonical), withdrawn()
-	w.Events[0].Event = consent.Event{Kind: consent.Unlinked}
+	w.Events[0].Event = event.Event{Kind: event.Unlinked}
 	mustWrite(t, n, w)
 	mustWrite(t, n, withdrawal(t, kept))
 	if at := withdrawn(); at != first {
@@ -189,12 +193,12 @@ func TestLinkedTextAroundAddresses(t *testing.T) {
 		mustWrite(t, n, grant(t, tt.asked))
 		mustWrite(t, n, linkOf(t, tt.subject, tt.other))
 		mustWrite(t, n, withdrawal(t, tt.denied))
-		var buf consent.Buffer
+		var buf rules.Buffer
 		record, err := n.Record(t.Context(), n.store.Head().Tenants["shop"], tt.asked, &buf)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := record.Mark(consent.MarkWithdrawn, &consent.Permission{}) != 0; got != tt.counts {
+		if got := record.Mark(rules.MarkWithdrawn, &policy.Permission{}) != 0; got != tt.counts {
 			t.Errorf("link(%q, %q), withdraw(%q): %q withdrawn = %t, want %t",
 				tt.subject, tt.other, tt.denied, tt.asked, got, tt.counts)
 		}

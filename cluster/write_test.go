@@ -11,6 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/store"
 )
@@ -86,10 +88,10 @@ func TestPoliciesHaveAReserveOfNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, nil)
 		leader, follower := c.node(c.leader()), c.node(c.followers()[0])
-		write := func(kind consent.EventKind, subject string, purposes ...string) error {
+		write := func(kind event.Kind, subject string, purposes ...string) error {
 			w := grant(t, subject)
-			w.Events[0].Event = consent.Event{Kind: kind, Scope: consent.Scope{Purposes: purposes}}
-			_, err := follower.Write(consent.WithCaller(t.Context(), "shop-web"), w)
+			w.Events[0].Event = event.Event{Kind: kind, Scope: event.Scope{Purposes: purposes}}
+			_, err := follower.Write(backend.WithCaller(t.Context(), "shop-web"), w)
 			return err
 		}
 		for n := range 40 {
@@ -97,7 +99,7 @@ func TestPoliciesHaveAReserveOfNames(t *testing.T) {
 			for i := range purposes {
 				purposes[i] = fmt.Sprintf("campaign-%d-%d", n, i)
 			}
-			if err := write(consent.Withdrawn, fmt.Sprint("person ", n), purposes...); err != nil {
+			if err := write(event.Withdrawn, fmt.Sprint("person ", n), purposes...); err != nil {
 				t.Fatal(err)
 			}
 			if n == 5 {
@@ -106,11 +108,11 @@ func TestPoliciesHaveAReserveOfNames(t *testing.T) {
 		}
 		wantWarning(t, follower, leader.dir.NodeID(), "tenant shop has 32768 permission",
 			"shop-web")
-		if err := errors.Join(write(consent.Withdrawn, "ben", "campaign-0-0"),
-			write(consent.Withdrawn, "ben", "campaign-0-0", "new")); err != nil {
+		if err := errors.Join(write(event.Withdrawn, "ben", "campaign-0-0"),
+			write(event.Withdrawn, "ben", "campaign-0-0", "new")); err != nil {
 			t.Fatal(err)
 		}
-		err := write(consent.GroundsRecorded, "ben", "new")
+		err := write(event.GroundsRecorded, "ben", "new")
 		if !errors.Is(err, consent.ErrTooManyNames) {
 			t.Errorf("Write(non-blocking event with a new name) = %v, want %v",
 				err, consent.ErrTooManyNames)
@@ -119,7 +121,7 @@ func TestPoliciesHaveAReserveOfNames(t *testing.T) {
 		if len(events) != 2 || events[0].Event.Scope.IsEmpty() == events[1].Event.Scope.IsEmpty() {
 			t.Errorf("historyOf(ben) = %+v, want one scoped and one unscoped withdrawal", events)
 		}
-		if _, _, err := follower.PutPolicy(t.Context(), consent.PolicyPut{
+		if _, _, err := follower.PutPolicy(t.Context(), backend.PolicyPut{
 			Tenant: "shop", RequestID: newRequestID(t), Document: []byte(chaosPolicy),
 		}); err != nil {
 			t.Errorf("PutPolicy(policy with new names) = %v, want nil", err)

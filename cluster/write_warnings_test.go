@@ -6,7 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"
 )
@@ -20,9 +21,9 @@ func TestRepeatedEvents(t *testing.T) {
 		for range 10 {
 			wantWarning(t, leader)
 			w := grant(t, "anna")
-			w.Events[0].Event = consent.Event{Kind: consent.Withdrawn}
+			w.Events[0].Event = event.Event{Kind: event.Withdrawn}
 			w.Events = slices.Repeat(w.Events, store.MaxUntestedEvents/10)
-			if _, err := leader.Write(consent.WithCaller(t.Context(), "shop-web"), w); err != nil {
+			if _, err := leader.Write(backend.WithCaller(t.Context(), "shop-web"), w); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -8,13 +8,12 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
-
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // action is a request that a person can make, with its form and the events that it records.
@@ -180,7 +179,7 @@ func (f frame) Said() []action {
 // eventFromForm builds an event for the person from the form's time and evidence fields. It returns
 // the event even if the time is invalid.
 func (r *request) eventFromForm(kind consentv1.EventKind) (*consentv1.Event, error) {
-	event := &consentv1.Event{
+	ev := &consentv1.Event{
 		Subject: r.who.ID,
 		Kind:    kind,
 		Evidence: &consentv1.Evidence{
@@ -188,13 +187,13 @@ func (r *request) eventFromForm(kind consentv1.EventKind) (*consentv1.Event, err
 			Reference: strings.TrimSpace(r.PostFormValue("proof")),
 		},
 	}
-	isDenial := people.EventOf(event).IsDenial()
+	isDenial := people.EventOf(ev).IsDenial()
 
 	// The server timestamps a blocking event that has no time. Other events default to the time of
 	// the preview, because they could otherwise be mistaken for replays.
 	at := timeIn(r.PostForm)
 	if at == "" && isDenial {
-		return event, nil
+		return ev, nil
 	}
 	if at == "" {
 		at = r.timeOfPreview()
@@ -210,11 +209,11 @@ func (r *request) eventFromForm(kind consentv1.EventKind) (*consentv1.Event, err
 	// override it. If the day isn't over yet, let the server assign the time.
 	switch {
 	case !isDenial:
-		event.OccurredAt = timestamppb.New(span.Start)
+		ev.OccurredAt = timestamppb.New(span.Start)
 	case span.Latest.Before(time.Now()):
-		event.OccurredAt = timestamppb.New(span.Latest)
+		ev.OccurredAt = timestamppb.New(span.Latest)
 	}
-	return event, err
+	return ev, err
 }
 
 // timeOfPreview returns the time at which the form was first processed. It saves that time in the
@@ -321,7 +320,7 @@ func (r *request) move() ([]*consentv1.Event, error) {
 	}}
 
 	old := kindsOf(r.who.ID)
-	if slices.Contains(old, consent.KindPhone) {
+	if slices.Contains(old, event.KindPhone) {
 		// Invalidate the old number's consents, because the number may be reassigned.
 		events = append(events, &consentv1.Event{
 			Subject: r.who.ID,
@@ -341,14 +340,14 @@ func (r *request) move() ([]*consentv1.Event, error) {
 
 // kindsOf returns the kinds of channels that reach an e-mail address or a phone number, and nil for
 // any other id.
-func kindsOf(id string) []consent.Kind {
+func kindsOf(id string) []event.ChannelKind {
 	switch {
 	case strings.Contains(id, "@"):
-		return []consent.Kind{consent.KindEmail}
+		return []event.ChannelKind{event.KindEmail}
 	case strings.HasPrefix(id, "+"):
-		return []consent.Kind{
-			consent.KindPhone, consent.KindSMS, consent.KindMessenger, consent.KindAutocall,
-			consent.KindFax,
+		return []event.ChannelKind{
+			event.KindPhone, event.KindSMS, event.KindMessenger, event.KindAutocall,
+			event.KindFax,
 		}
 	}
 	return nil
@@ -356,7 +355,7 @@ func kindsOf(id string) []consent.Kind {
 
 // channels returns the policy's channels of the given kinds. If there are none, it returns the name
 // of the first kind.
-func (r *request) channels(kinds []consent.Kind) (names []string) {
+func (r *request) channels(kinds []event.ChannelKind) (names []string) {
 	if policy := r.words(0).Policy(); policy != nil {
 		for i := range policy.Permissions {
 			p := &policy.Permissions[i]

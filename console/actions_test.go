@@ -7,11 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/proto"
 )
 
 // actionsPolicy has permissions that require double opt-in, plain consent, or no consent.
@@ -43,8 +42,8 @@ func by(id string, e *consentv1.Event) *consentv1.Event {
 	return e
 }
 
-// event returns an event dated one minute ago, scoped to the given permissions, if any.
-func event(kind consentv1.EventKind, permissions ...string) *consentv1.Event {
+// eventOf returns an event dated one minute ago, scoped to the given permissions, if any.
+func eventOf(kind consentv1.EventKind, permissions ...string) *consentv1.Event {
 	e := grant(time.Minute, permissions...)
 	e.Kind, e.Evidence = kind, nil
 	if permissions == nil {
@@ -266,7 +265,7 @@ func TestRecordActions(t *testing.T) {
 		{
 			name: "a new address", before: []*consentv1.Event{
 				consents, by(newAnna, informed(grant(time.Hour, "newsletter/phone"))),
-				event(consentv1.EventKind_EVENT_KIND_WITHDRAWN, "offers/post"),
+				eventOf(consentv1.EventKind_EVENT_KIND_WITHDRAWN, "offers/post"),
 			},
 			action: "move", fields: url.Values{"address": {"Anna <" + newAnna + ">"}},
 			preview:  []string{"Under " + newAnna, "Under " + anna, "Messages to the old address stop"},
@@ -296,7 +295,7 @@ func TestRecordActions(t *testing.T) {
 		},
 		{
 			name: "the end of a restriction", action: "restrict",
-			before: []*consentv1.Event{consents, event(consentv1.EventKind_EVENT_KIND_RESTRICTED)},
+			before: []*consentv1.Event{consents, eventOf(consentv1.EventKind_EVENT_KIND_RESTRICTED)},
 			fields: url.Values{"restriction": {"ends"}}, anna: everything,
 			newAnna: "newsletter/post offers/post",
 		},
@@ -313,7 +312,7 @@ func TestRecordActions(t *testing.T) {
 		},
 		{
 			name: "again, after an objection", action: "again",
-			before: []*consentv1.Event{event(consentv1.EventKind_EVENT_KIND_OBJECTED)},
+			before: []*consentv1.Event{eventOf(consentv1.EventKind_EVENT_KIND_OBJECTED)},
 			fields: with(proof, "scope", "offers/email", "newsletter/post"),
 			// The objection to offers by post still applies.
 			anna: "newsletter/post offers/email", newAnna: "newsletter/post offers/post",
@@ -321,9 +320,9 @@ func TestRecordActions(t *testing.T) {
 		{
 			name: "again, after a restriction, a bounce and a suppression", action: "again",
 			before: []*consentv1.Event{
-				event(consentv1.EventKind_EVENT_KIND_RESTRICTED),
-				event(consentv1.EventKind_EVENT_KIND_UNDELIVERABLE),
-				event(consentv1.EventKind_EVENT_KIND_SUPPRESSED),
+				eventOf(consentv1.EventKind_EVENT_KIND_RESTRICTED),
+				eventOf(consentv1.EventKind_EVENT_KIND_UNDELIVERABLE),
+				eventOf(consentv1.EventKind_EVENT_KIND_SUPPRESSED),
 			},
 			fields:  with(proof, "scope", "offers/email", "newsletter/post"),
 			preview: []string{"What is still missing", "<li>Newsletter by post: "},
@@ -332,7 +331,7 @@ func TestRecordActions(t *testing.T) {
 		{
 			name: "again, after an objection under another id", action: "again",
 			before: []*consentv1.Event{
-				by(newAnna, event(consentv1.EventKind_EVENT_KIND_OBJECTED)),
+				by(newAnna, eventOf(consentv1.EventKind_EVENT_KIND_OBJECTED)),
 				{Subject: anna, Kind: consentv1.EventKind_EVENT_KIND_LINKED, Linked: []string{newAnna}},
 			},
 			fields: with(proof, "scope", "offers/email", "newsletter/post"),
@@ -340,7 +339,7 @@ func TestRecordActions(t *testing.T) {
 		},
 		{
 			name: "again, with a confirmation", action: "again",
-			before: []*consentv1.Event{event(consentv1.EventKind_EVENT_KIND_OBJECTED)},
+			before: []*consentv1.Event{eventOf(consentv1.EventKind_EVENT_KIND_OBJECTED)},
 			fields: with(proof, "scope", "newsletter/email"),
 			recorded: []string{
 				"What is still missing", "the confirmation",

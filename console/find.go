@@ -8,12 +8,12 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/text/language"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"golang.org/x/text/language"
 )
 
 // person identifies the person that a page is about.
@@ -161,7 +161,7 @@ func parseID(typed, country string) ([]string, error) {
 	if err != nil || len(ids) != 1 || ids[0] == "" {
 		return ids, err
 	}
-	if inText := consent.AddressesIn(ids[0], true); len(inText) > 0 {
+	if inText := subjectid.AddressesIn(ids[0], true); len(inText) > 0 {
 		return inText, nil // extracts ida@example.org from ida@example.org?subject=stop
 	}
 	if _, fault := consent.CheckableSubject(ids[0], true); fault != "" {

@@ -18,7 +18,7 @@ func TestFindPerson(t *testing.T) {
 		annaTel, "0171 999", "491711111111", "+49 171 2222222", "+491712222222", "K-4471",
 		"01715550100", "customer-10417", "clara@gmail.com",
 	} {
-		write(t, c, by(id, event(consentv1.EventKind_EVENT_KIND_SUPPRESSED)))
+		write(t, c, by(id, eventOf(consentv1.EventKind_EVENT_KIND_SUPPRESSED)))
 	}
 	b := newConsole(t, Options{Client: c, Country: "DE"})
 	b.openLink()

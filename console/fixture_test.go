@@ -14,16 +14,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/callers"
+	"github.com/google/uuid"
 )
 
 const testPolicy = `
@@ -92,8 +91,8 @@ func newServer(tb testing.TB, known *callers.File) string {
 		s.Drain(context.Background())
 		<-served
 	})
-	_, _, err = node.PutPolicy(tb.Context(), consent.PolicyPut{
-		Tenant: "default", RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
+	_, _, err = node.PutPolicy(tb.Context(), backend.PolicyPut{
+		Tenant: "default", RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
 		Document: []byte(testPolicy),
 	})
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/consentd/consentd/audit"
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -48,7 +48,7 @@ func (r *request) describeCheck(c *listCheck) listData {
 		Path:       c.path,
 		Name:       c.name,
 		Permission: words.Permission(c.options.Permission),
-		ByPhone:    c.isFor(consent.KindPhone, consent.KindAutocall),
+		ByPhone:    c.isFor(event.KindPhone, event.KindAutocall),
 		Form:       c.form(r.language),
 		Recorded:   r.recordedLists(c),
 		listResult: c.result,

@@ -13,7 +13,7 @@ import (
 
 	"github.com/consentd/consentd/audit"
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/lists/importer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -163,8 +163,8 @@ var idSeed = maphash.MakeSeed()
 
 // add adds an id, and reports whether it was new.
 func (s peopleSet) add(id string) bool {
-	id = consent.RestoreSubject(id)
-	if form, usable := consent.NormalizeSubject(id, false); usable {
+	id = subjectid.Restored(id)
+	if form, usable := subjectid.Normalize(id, false); usable {
 		id = form
 	}
 	key := maphash.String(idSeed, id)

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/lists/importer"
 	"github.com/consentd/consentd/people"
@@ -79,13 +79,13 @@ func previewList(r *request, now listCheck, check *listCheck) error {
 
 // deniedChannels describes the opt-outs from channels other than the list's own.
 func deniedChannels(words *people.Renderer, byChannel map[string]peopleSet) (ways []deniedChannel) {
-	policy := words.Policy()
+	pol := words.Policy()
 	for _, channel := range slices.Sorted(maps.Keys(byChannel)) {
-		hasChannel := func(p consent.Permission) bool { return p.Channel == channel }
+		hasChannel := func(p policy.Permission) bool { return p.Channel == channel }
 		ways = append(ways, deniedChannel{
 			Way:       words.Channel(channel),
 			People:    len(byChannel[channel]),
-			IsUnknown: policy != nil && !slices.ContainsFunc(policy.Permissions, hasChannel),
+			IsUnknown: pol != nil && !slices.ContainsFunc(pol.Permissions, hasChannel),
 		})
 	}
 	return ways

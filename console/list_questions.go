@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -229,7 +229,7 @@ func (c *listCheck) questionsAfterError(language int) []listQuestions {
 	// For phone channels, also ask for the country now, to save the user another round trip.
 	q := c.newQuestions(unreadable.List, language)
 	q.Asks[string(lists.OptionCountry)] = q.Options.Country == "" &&
-		c.isFor(consent.KindPhone, consent.KindAutocall, consent.KindSMS, consent.KindMessenger)
+		c.isFor(event.KindPhone, event.KindAutocall, event.KindSMS, event.KindMessenger)
 	q.Asks[string(why.Missing())] = true
 	q.IsOpen = true
 	return []listQuestions{q}

@@ -11,13 +11,13 @@ import (
 	"sync"
 	"time"
 
-	"github.com/google/uuid"
-
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/lists/importer"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/google/uuid"
 )
 
 const (
@@ -78,7 +78,7 @@ type upload struct {
 }
 
 // isFor reports whether the permission's channel is of one of the given kinds.
-func (u *upload) isFor(kinds ...consent.Kind) bool {
+func (u *upload) isFor(kinds ...event.ChannelKind) bool {
 	p := u.options.Policy.Permission(u.options.Permission)
 	return p != nil && slices.Contains(kinds, p.Kind)
 }

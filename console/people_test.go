@@ -8,13 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 const anna = "anna@example.com"
@@ -298,7 +298,7 @@ func TestErasureOfUnknownID(t *testing.T) {
 func TestKindNames(t *testing.T) {
 	t.Parallel()
 	for number, name := range consentv1.EventKind_name {
-		if people.EventName(strings.TrimPrefix(name, "EVENT_KIND_")) == (consent.LocalizedText{}) && number != 0 {
+		if people.EventName(strings.TrimPrefix(name, "EVENT_KIND_")) == (rules.LocalizedText{}) && number != 0 {
 			t.Errorf("EventName(%s) is empty, want a display name for receipts", name)
 		}
 	}

@@ -11,14 +11,14 @@ import (
 	"slices"
 	"time"
 
-	"github.com/google/uuid"
-	"google.golang.org/protobuf/proto"
-
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answerdiff"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/proto"
 )
 
 // formData is the template data for a form about a person.
@@ -129,12 +129,12 @@ func (r *request) loadField(data *formData, field string) (err error) {
 }
 
 // newestNotice returns the highest current notice version in policy, or 0.
-func newestNotice(policy *consent.Policy) (version uint32) {
-	if policy == nil {
+func newestNotice(pol *policy.Policy) (version uint32) {
+	if pol == nil {
 		return 0
 	}
-	for i := range policy.Permissions {
-		version = max(version, policy.Permissions[i].NoticeCurrent)
+	for i := range pol.Permissions {
+		version = max(version, pol.Permissions[i].NoticeCurrent)
 	}
 	return version
 }
@@ -144,13 +144,13 @@ func newestNotice(policy *consent.Policy) (version uint32) {
 func (r *request) bounceChannels(words *people.Renderer) (channels []channel) {
 	own := kindsOf(r.who.ID)
 	if own == nil {
-		own = []consent.Kind{consent.KindPost}
+		own = []event.ChannelKind{event.KindPost}
 	}
 	chosen := cmp.Or(r.Form.Get("channel"), r.channels(own)[0])
 
-	for _, name := range r.channels([]consent.Kind{
-		consent.KindEmail, consent.KindPost, consent.KindPhone, consent.KindSMS,
-		consent.KindMessenger, consent.KindAutocall, consent.KindFax, consent.KindPush,
+	for _, name := range r.channels([]event.ChannelKind{
+		event.KindEmail, event.KindPost, event.KindPhone, event.KindSMS,
+		event.KindMessenger, event.KindAutocall, event.KindFax, event.KindPush,
 	}) {
 		channels = append(channels, channel{name, words.Channel(name), name == chosen})
 	}
@@ -375,17 +375,17 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 // stillAllowed returns the permissions that an opt-out names, but leaves allowed, such as those on
 // a contract. It omits permissions with a later consent, which the page lists separately.
 func stillAllowed(
-	words *people.Renderer, reply *consentv1.WriteEventsResponse, event *consentv1.Event,
+	words *people.Renderer, reply *consentv1.WriteEventsResponse, ev *consentv1.Event,
 ) (list []people.AnswerText) {
 	subjects := reply.GetComparison().GetSubjects()
-	if !people.EventOf(event).IsDenial() || len(subjects) == 0 {
+	if !people.EventOf(ev).IsDenial() || len(subjects) == 0 {
 		return nil
 	}
 
 	for _, a := range subjects[0].GetAnswers() {
 		name := a.GetPermission()
 		_, widest := answerdiff.Widest(a)
-		isNamed := slices.Contains(event.GetScope().GetPermissions(), name)
+		isNamed := slices.Contains(ev.GetScope().GetPermissions(), name)
 		isAllowed := a.GetAfter().GetAllowed() || widest.GetAllowed()
 		hasLaterConsent := slices.ContainsFunc(reply.GetLaterConsents(),
 			func(later *consentv1.LaterConsent) bool { return later.GetPermission() == name })
@@ -399,10 +399,10 @@ func stillAllowed(
 }
 
 // isBlocking reports whether event is a blocking event or records a guardian's refusal.
-func isBlocking(event *consentv1.Event) bool {
-	facts := event.GetAttributes()
+func isBlocking(ev *consentv1.Event) bool {
+	facts := ev.GetAttributes()
 	isRefusal := facts != nil && facts.GuardianAuthorised != nil && !facts.GetGuardianAuthorised()
-	return people.EventOf(event).IsDenial() || isRefusal
+	return people.EventOf(ev).IsDenial() || isRefusal
 }
 
 // stamped returns events with their server-assigned timestamps.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -179,7 +180,7 @@ func findMissing(
 // awaitsConfirmation reports whether a permission that is still denied after event only needs a
 // double opt-in confirmation.
 func awaitsConfirmation(
-	event *consentv1.Event, permission *consent.Permission, reason consentv1.Reason,
+	event *consentv1.Event, permission *policy.Permission, reason consentv1.Reason,
 ) bool {
 	if reason == consentv1.Reason_REASON_UNCONFIRMED {
 		return true

@@ -105,7 +105,7 @@ func (s *subjectReader) readAliasList(cell string) ([]string, error) {
 func (s *subjectReader) readAliasPart(part string) ([]string, error) {
 	// The length limit also bounds the recursion.
 	text := strings.TrimSpace(part)
-	if idlist.MayBeList(text) && len(text) <= consent.MaxSubjectBytes {
+	if idlist.MayBeList(text) && len(text) <= subjectid.MaxBytes {
 		return s.readAliasList(text)
 	}
 
@@ -126,7 +126,7 @@ func isMissingPart(part string) bool {
 		return false // a tool has omitted ids
 	}
 	return isMissingID(part) || strings.Trim(part, punctuation) == "" ||
-		subjectid.Placeholder(consent.RestoreSubject(part)) != ""
+		subjectid.Placeholder(subjectid.Restored(part)) != ""
 }
 
 // isDamagedValue reports whether a cell only resembles a list of these parts, and has lost its id.
@@ -247,5 +247,5 @@ func mayBePhone(cell string) bool {
 	if isPlainID(cell) {
 		return isDigit(cell[0]) && len(cell) < 32
 	}
-	return len(cell) <= consent.MaxSubjectBytes && !strings.Contains(cell, "@")
+	return len(cell) <= subjectid.MaxBytes && !strings.Contains(cell, "@")
 }

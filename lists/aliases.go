@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -169,21 +169,21 @@ func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral bool) {
 	if strings.EqualFold(id, strings.TrimSpace(b.subject)) {
 		return
 	}
-	purpose, channel := consent.SplitPermission(b.options.Permission)
+	purpose, channel := event.SplitPermission(b.options.Permission)
 	isPhone := !strings.Contains(id, "@")
 	isReached := channel == "" || isPhone == isPhoneChannel(channel)
-	for _, event := range slices.Clone(row.Events) {
-		isOwn := isDenial(event) && event.GetSubject() == b.subject
-		isNarrow := event.GetKind() == consentv1.EventKind_EVENT_KIND_UNDELIVERABLE ||
-			(event.GetScope() != nil && !isGeneral)
+	for _, ev := range slices.Clone(row.Events) {
+		isOwn := isDenial(ev) && ev.GetSubject() == b.subject
+		isNarrow := ev.GetKind() == consentv1.EventKind_EVENT_KIND_UNDELIVERABLE ||
+			(ev.GetScope() != nil && !isGeneral)
 
 		// An email bounce or a newsletter opt-out doesn't apply to a phone number.
 		missesPhone := isPhone && !isReached && isNarrow
 		if !isOwn || missesPhone {
 			continue
 		}
-		other := row.addCopy(id, event)
-		if !isReached && !isNarrow && event.GetScope() != nil {
+		other := row.addCopy(id, ev)
+		if !isReached && !isNarrow && ev.GetScope() != nil {
 			other.Scope = &consentv1.Scope{Purposes: []string{purpose}}
 		}
 	}

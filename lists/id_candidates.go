@@ -6,7 +6,8 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/internal/textfile"
 )
 
@@ -72,7 +73,7 @@ func (f *file) findGuess(use ColumnUse) (idGuess, error) {
 	kind := o.kindOf(use.Permission)
 	hasAddresses := hasCell(sample, guess.column, hasAddress)
 	hasPhones := subjects.isPhone || hasCell(sample, guess.column, looksLikePrefixedPhone)
-	isEmailList := kind == consent.KindEmail && hasAddresses
+	isEmailList := kind == event.KindEmail && hasAddresses
 	isPhoneList := reachesPhones(kind) && hasPhones
 	if isEmailList || isPhoneList {
 		return guess, nil
@@ -251,7 +252,7 @@ func (r idCandidate) ids(cell, country string) []string {
 	}
 
 	for i, id := range found {
-		found[i] = consent.RestoreSubject(id)
+		found[i] = subjectid.Restored(id)
 	}
 	return slices.DeleteFunc(found, func(id string) bool {
 		isNumeric := strings.Trim(id, "0123456789.-") == ""
@@ -270,31 +271,31 @@ const fractionBytes = 12
 func separatesFields(c rune) bool { return !isHostLetter(c) && !strings.ContainsRune("-_.@+", c) }
 
 // kindOf returns the kind of a permission's channel: from the policy, or else from its name.
-func (o *Options) kindOf(permission string) consent.Kind {
+func (o *Options) kindOf(permission string) event.ChannelKind {
 	if o.Policy != nil {
 		if p := o.Policy.Permission(permission); p != nil {
 			return p.Kind
 		}
 	}
 
-	_, channel := consent.SplitPermission(permission)
-	kind, isKnown := consent.ParseKind(channel)
+	_, channel := event.SplitPermission(permission)
+	kind, isKnown := event.ParseChannelKind(channel)
 	if !isKnown && isPhoneChannel(channel) {
-		return consent.KindPhone
+		return event.KindPhone
 	}
 	return kind
 }
 
-func reachesPhones(kind consent.Kind) bool {
-	return slices.Contains([]consent.Kind{
-		consent.KindSMS, consent.KindMessenger, consent.KindFax, consent.KindAutocall,
-		consent.KindPhone,
+func reachesPhones(kind event.ChannelKind) bool {
+	return slices.Contains([]event.ChannelKind{
+		event.KindSMS, event.KindMessenger, event.KindFax, event.KindAutocall,
+		event.KindPhone,
 	}, kind)
 }
 
-func sendsMessages(kind consent.Kind) bool {
+func sendsMessages(kind event.ChannelKind) bool {
 	return reachesPhones(kind) ||
-		slices.Contains([]consent.Kind{consent.KindEmail, consent.KindPost, consent.KindPush}, kind)
+		slices.Contains([]event.ChannelKind{event.KindEmail, event.KindPost, event.KindPush}, kind)
 }
 
 // IsDataTable reports whether the list is a data set, such as ratings for training, in which a

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
 )
 
 // Records looks up ids for [Reader.ConfirmColumn], for one tenant and permission. A method returns
@@ -221,7 +222,7 @@ func (s *columnSurvey) addHeader(f *file) {
 
 // addRow queues a row's ids for lookup, and flushes any queue that is full.
 func (s *columnSurvey) addRow(ctx context.Context, row *Row, country string) error {
-	subject := consent.RestoreSubject(row.Subject)
+	subject := subjectid.Restored(row.Subject)
 	if isUnusable := checkSubject(subject) != nil || errors.Is(row.Err, errDamagedID); isUnusable {
 		return nil
 	}

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -34,7 +34,7 @@ func damagedID(cell, problem string) error {
 // keepsOptOut reports whether an opt-out should be recorded under cell despite err. An id that
 // looks mangled may still be real: 612 345 678 is a Spanish phone number.
 func (s *subjectReader) keepsOptOut(cell string, err error) bool {
-	_, isAccepted := consent.NormalizeSubject(cell, false)
+	_, isAccepted := subjectid.Normalize(cell, false)
 	return errors.Is(err, errDamagedID) && isAccepted && s.hidesPerson(strings.TrimSpace(cell))
 }
 
@@ -55,15 +55,15 @@ const (
 // IDProblem describes how an export tool has mangled a trimmed id, or returns "" for an intact id.
 // The text continues "the id", and has a remedy after a colon. If the policy has a channel for
 // phones, the id may be a phone number in groups of digits. The policy may be nil.
-func IDProblem(id string, policy *consent.Policy) string {
+func IDProblem(id string, pol *policy.Policy) string {
 	if isPlainAddress(id) {
 		return ""
 	}
 
 	var s subjectReader
-	if policy != nil && hasPhoneDigits(id) && !strings.Contains(id, ".") {
-		s.isPhone = slices.ContainsFunc(policy.Permissions,
-			func(p consent.Permission) bool { return reachesPhones(p.Kind) })
+	if pol != nil && hasPhoneDigits(id) && !strings.Contains(id, ".") {
+		s.isPhone = slices.ContainsFunc(pol.Permissions,
+			func(p policy.Permission) bool { return reachesPhones(p.Kind) })
 	}
 	return s.problemOf(id)
 }

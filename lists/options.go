@@ -13,6 +13,8 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/dates"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -74,7 +76,7 @@ type Options struct {
 	// permissions.
 	Permission string
 	// Policy, if set, supplies the channels that opt-outs in the list can refer to.
-	Policy *consent.Policy
+	Policy *policy.Policy
 	// NoticeVersion is the default notice version of consents. 0 means unknown.
 	NoticeVersion uint32
 	// At is the default time for rows without a timestamp. If it is zero, such rows are rejected,
@@ -387,7 +389,7 @@ func (o Options) UndatedFacts() []string {
 
 // channel returns the permission's channel, or "" if the purpose has no channels.
 func (o *Options) channel() string {
-	_, channel := consent.SplitPermission(o.Permission)
+	_, channel := event.SplitPermission(o.Permission)
 	return channel
 }
 
@@ -404,5 +406,5 @@ func (o *Options) forList(name string) (*Options, error) {
 
 func isRecordable(t time.Time) bool {
 	at := consent.TimeOf(t)
-	return at >= consent.MinTime && at <= consent.MaxTime
+	return at >= event.MinTime && at <= event.MaxTime
 }

@@ -8,10 +8,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/nyaruka/phonenumbers/v2"
 	"golang.org/x/net/publicsuffix"
-
-	"github.com/consentd/consentd/consent"
 )
 
 // ParseSubject parses an id that a user typed or pasted, with the same rules as for list cells. It
@@ -31,7 +30,7 @@ func ParseSubject(text, country string) (ids []string, err error) {
 	}
 
 	// An address may be encoded, as in bo%40example.com.
-	if found := consent.AddressesIn(text, true); len(found) > 0 {
+	if found := subjectid.AddressesIn(text, true); len(found) > 0 {
 		return found, nil
 	}
 	return parseTypedNumber(text, country)

@@ -14,6 +14,9 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/people"
 )
 
@@ -97,9 +100,9 @@ func TestShopZIPContents(t *testing.T) {
 // decision is the first word in capitals in the last cell.
 func TestShopREADME(t *testing.T) {
 	readme := string(must[[]byte](t)(os.ReadFile(shop + "README.md")))
-	policy, names := parsePolicy(t, must[[]byte](t)(os.ReadFile(shop+"policy.yaml")))
+	pol, names := parsePolicy(t, must[[]byte](t)(os.ReadFile(shop+"policy.yaml")))
 	var (
-		history   = map[string][]consent.Event{}
+		history   = map[string][]event.Event{}
 		addresses = regexp.MustCompile("`([^`]+@[^`]+)`")
 		reasons   = regexp.MustCompile("`([A-Z_]+)`")
 		file      string
@@ -110,10 +113,10 @@ func TestShopREADME(t *testing.T) {
 		if file == "calls.ndjson" {
 			permission = "newsletter/phone"
 		}
-		record := consent.FoldHistory(history[normalizeSubject(subject)],
-			consent.FoldContext{Tenant: 1, Names: names, Index: 1})
-		return consent.Decide(policy.Permission(permission), record,
-			consent.Question{SimilarGoods: file == "kunden.csv"}, consent.TimeOf(shopNow))
+		record := rules.FoldHistory(history[normalizeSubject(subject)],
+			rules.FoldContext{Tenant: 1, Names: names, Index: 1})
+		return rules.Decide(pol.Permission(permission), record,
+			rules.Question{SimilarGoods: file == "kunden.csv"}, consent.TimeOf(shopNow))
 	}
 	for text := range strings.Lines(readme) {
 		if heading, found := strings.CutPrefix(text, "## Expected results: `"); found {
@@ -154,7 +157,7 @@ func TestShopREADME(t *testing.T) {
 
 // readShopList appends the events in one of the shop's lists to history, and returns the list's
 // subjects. Each event must pass the server's validation.
-func readShopList(t *testing.T, file string, history map[string][]consent.Event) (found []string) {
+func readShopList(t *testing.T, file string, history map[string][]event.Event) (found []string) {
 	t.Helper()
 	for _, list := range shopLists {
 		if list.file != file {
@@ -162,10 +165,10 @@ func readShopList(t *testing.T, file string, history map[string][]consent.Event)
 		}
 		for _, row := range readAll(t, openList(t, list.o, shop+file)) {
 			for _, e := range row.Events {
-				event := people.EventOf(e)
-				noError(t, consent.ValidateEvent(event))
+				ev := people.EventOf(e)
+				noError(t, event.Validate(ev))
 				subject := normalizeSubject(row.Subject)
-				history[subject] = append(history[subject], event)
+				history[subject] = append(history[subject], ev)
 			}
 			if row.Err == nil && !row.Duplicate {
 				found = append(found, row.Subject)
@@ -177,10 +180,10 @@ func readShopList(t *testing.T, file string, history map[string][]consent.Event)
 	return nil
 }
 
-func parsePolicy(t *testing.T, document []byte) (*consent.Policy, *consent.Names) {
+func parsePolicy(t *testing.T, document []byte) (*policy.Policy, *event.Names) {
 	t.Helper()
-	policy, names, err := must[*consent.Policy](t)(consent.ParsePolicy(document)).Bind(1,
-		&consent.Names{})
+	pol, names, err := must[*policy.Policy](t)(rules.ParsePolicy(document)).Bind(1,
+		&event.Names{})
 	noError(t, err)
-	return policy, names
+	return pol, names
 }

@@ -6,7 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // topic classifies a permission by whether it involves messages. That determines whether mailing
@@ -37,20 +38,20 @@ func (o *Options) topic() topic {
 		return topicChannel
 	}
 
-	purpose, channel := consent.SplitPermission(o.Permission)
+	purpose, channel := event.SplitPermission(o.Permission)
 	name := words().parse(purpose)
 	switch {
-	case kind == consent.KindNone && channel != "":
+	case kind == event.KindNone && channel != "":
 		// Without the policy, the kind of a custom channel has to be guessed from its name.
 		if namesMessages(name) || namesMessages(words().parse(channel)) {
 			return topicChannel
 		}
-	case kind == consent.KindNone && namesMessages(name):
+	case kind == event.KindNone && namesMessages(name):
 		return topicMessages
 	case name.has(channelWords):
 		// The purpose's name mentions a channel, so columns for that channel may be relevant:
 		// mobile_opt_out may apply to mobile_ads.
-	case kind != consent.KindNone, usesDataOnly(o.Policy.Permission(o.Permission)):
+	case kind != event.KindNone, usesDataOnly(o.Policy.Permission(o.Permission)):
 		return topicData
 	}
 	return topicUnknown
@@ -61,7 +62,7 @@ func namesMessages(name phrase) bool { return name.has(channelWords) && name.unk
 
 // usesDataOnly reports whether the settings of a purpose without channels describe profiling or
 // tracking instead of messages. The permission may be nil.
-func usesDataOnly(p *consent.Permission) bool {
+func usesDataOnly(p *policy.Permission) bool {
 	if p == nil || p.DoubleOptIn {
 		return false
 	}
@@ -155,7 +156,7 @@ func (s *inferredSchema) relevanceOf(o *Options, c *columnProfile, name string) 
 
 // relevanceByName returns the relevance that the name of a column suggests.
 func (s *inferredSchema) relevanceByName(o *Options, c *columnProfile, name string) relevance {
-	purpose, _ := consent.SplitPermission(o.Permission)
+	purpose, _ := event.SplitPermission(o.Permission)
 	if s.topic == topicMessages {
 		if own := words().parse(purpose); c.name.has(channelWords) && !sharesChannel(own, c.name) {
 			return doubtful
@@ -256,14 +257,14 @@ func sharesChannel(a, b phrase) bool {
 
 // namesOtherPurpose reports whether a column name mentions a policy purpose other than the list's.
 func (o *Options) namesOtherPurpose(name string) bool {
-	own, _ := consent.SplitPermission(o.Permission)
-	return slices.ContainsFunc(o.permissions(), func(p consent.Permission) bool {
+	own, _ := event.SplitPermission(o.Permission)
+	return slices.ContainsFunc(o.permissions(), func(p policy.Permission) bool {
 		return p.Purpose != own && strings.Contains(foldName(name), foldName(p.Purpose))
 	})
 }
 
 // permissions returns the permissions of the policy, or nil if the policy is unknown.
-func (o *Options) permissions() []consent.Permission {
+func (o *Options) permissions() []policy.Permission {
 	if o.Policy == nil {
 		return nil
 	}

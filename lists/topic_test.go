@@ -4,7 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 const topicPolicy = `purposes:
@@ -22,8 +23,8 @@ const topicPolicy = `purposes:
 // topicOptions returns the options for a table of user ids, with the test's policy.
 func topicOptions(t *testing.T, permission string) Options {
 	t.Helper()
-	policy := must[*consent.Policy](t)(consent.ParsePolicy([]byte(topicPolicy)))
-	return Options{Format: Auto, Permission: permission, Policy: policy, Column: "user_id"}
+	pol := must[*policy.Policy](t)(rules.ParsePolicy([]byte(topicPolicy)))
+	return Options{Format: Auto, Permission: permission, Policy: pol, Column: "user_id"}
 }
 
 // besideConsent returns a one-row table with a consent and the given extra column and cell.

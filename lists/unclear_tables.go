@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -98,7 +98,7 @@ func (s *inferredSchema) describeTable(f *file, c *consentColumns, subject colum
 // hintOf classifies how a column may affect consent, such as by holding opt-outs or expiry dates.
 func (s *inferredSchema) hintOf(o *Options, at column, name string) ColumnHint {
 	c, role := &s.profile.columns[at], s.roles[at]
-	purpose, _ := consent.SplitPermission(o.Permission)
+	purpose, _ := event.SplitPermission(o.Permission)
 
 	// Columns about channels or bounces matter only if the permission may be used to send messages,
 	// which a permission without a channel may only if it is for direct marketing.
@@ -198,7 +198,7 @@ func (o *Options) permissionNamed(text string) (permission string, isPurpose boo
 	}
 
 	folded := foldName(text)
-	own, _ := consent.SplitPermission(o.Permission)
+	own, _ := event.SplitPermission(o.Permission)
 	if folded == foldName(o.Permission) || folded == foldName(own) {
 		return o.Permission, true
 	}

@@ -8,11 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"pgregory.net/rapid"
-
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"pgregory.net/rapid"
 )
 
 // explainOne returns the explanation of a permission.
@@ -48,13 +49,13 @@ purposes:
 		return e
 	}
 	born := func(day int, date string) *consentv1.Event {
-		e := event("", consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, day)
+		e := eventOn("", consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, day)
 		e.Attributes = &consentv1.Attributes{BirthDate: &date}
 		return e
 	}
 	var used []*consentv1.Event
 	for day := range 600 {
-		used = append(used, event("", consentv1.EventKind_EVENT_KIND_USED, day%200, web))
+		used = append(used, eventOn("", consentv1.EventKind_EVENT_KIND_USED, day%200, web))
 		used[day].OccurredAt.Nanos = int32(day) * 1e6
 	}
 	for _, tt := range []struct {
@@ -64,34 +65,34 @@ purposes:
 		want             string
 	}{
 		{"an objection after a consent", news, []*consentv1.Event{
-			proven(event("", granted, 1, news), "f/1"),
-			event("", consentv1.EventKind_EVENT_KIND_OBJECTED, 5),
+			proven(eventOn("", granted, 1, news), "f/1"),
+			eventOn("", consentv1.EventKind_EVENT_KIND_OBJECTED, 5),
 		}, nil, "OBJECTED 5"},
 		{"the later of two objections", news, []*consentv1.Event{
-			event("", consentv1.EventKind_EVENT_KIND_OBJECTED, 5),
-			event("", consentv1.EventKind_EVENT_KIND_OBJECTED, 6),
+			eventOn("", consentv1.EventKind_EVENT_KIND_OBJECTED, 5),
+			eventOn("", consentv1.EventKind_EVENT_KIND_OBJECTED, 6),
 		}, nil, "OBJECTED 6"},
 		{"a birth date", "post/post", []*consentv1.Event{
-			event("", granted, 1, web), born(2, "2015-01-01"),
+			eventOn("", granted, 1, web), born(2, "2015-01-01"),
 		}, nil, "ATTRIBUTES_SET 2"},
 		{"a birth date that was corrected", "post/post", []*consentv1.Event{
 			born(2, "1980-01-01"), born(3, "2015-01-01"),
 		}, nil, "ATTRIBUTES_SET 3"},
 		{"a consent with its confirmation and proof", news, []*consentv1.Event{
-			event("", consentv1.EventKind_EVENT_KIND_REQUESTED, 0, news), event("", granted, 1, news),
-			proven(event("", consentv1.EventKind_EVENT_KIND_CONFIRMED, 2, news), "c/1"),
-			proven(event("", consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED, 3, news), "f/1"),
-			event("", granted, 4, web),
+			eventOn("", consentv1.EventKind_EVENT_KIND_REQUESTED, 0, news), eventOn("", granted, 1, news),
+			proven(eventOn("", consentv1.EventKind_EVENT_KIND_CONFIRMED, 2, news), "c/1"),
+			proven(eventOn("", consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED, 3, news), "f/1"),
+			eventOn("", granted, 4, web),
 		}, nil, "GRANTED 1, CONFIRMED 2, EVIDENCE_ADDED 3"},
 		{"a consent with more proof than it needs", web, []*consentv1.Event{
-			proven(event("", granted, 1, web), "f/1"),
-			proven(event("", consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED, 2, web), "f/2"),
-			proven(event("", consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED, 3, ads), "f/3"),
+			proven(eventOn("", granted, 1, web), "f/1"),
+			proven(eventOn("", consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED, 2, web), "f/2"),
+			proven(eventOn("", consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED, 3, ads), "f/3"),
 		}, nil, "GRANTED 1, EVIDENCE_ADDED 2"},
-		{"a signal", ads, []*consentv1.Event{proven(event("", granted, 1, ads), "f/1")},
+		{"a signal", ads, []*consentv1.Event{proven(eventOn("", granted, 1, ads), "f/1")},
 			&consentv1.Signals{Gpc: true}, ""},
-		{"nothing", news, []*consentv1.Event{event("", granted, 1, web)}, nil, ""},
-		{"a long history", web, append(used, proven(event("", granted, 7, web), "f/1")), nil,
+		{"nothing", news, []*consentv1.Event{eventOn("", granted, 1, web)}, nil, ""},
+		{"a long history", web, append(used, proven(eventOn("", granted, 7, web), "f/1")), nil,
 			"GRANTED 7"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -110,10 +111,10 @@ purposes:
 		})
 	}
 	t.Run("a linked id", func(t *testing.T) {
-		link := event("a@example.com", consentv1.EventKind_EVENT_KIND_LINKED, 1)
+		link := eventOn("a@example.com", consentv1.EventKind_EVENT_KIND_LINKED, 1)
 		link.Linked = []string{"b@example.com"}
-		tenant.write(t, link, event("a@example.com", granted, 1, news),
-			event("b@example.com", consentv1.EventKind_EVENT_KIND_OBJECTED, 2))
+		tenant.write(t, link, eventOn("a@example.com", granted, 1, news),
+			eventOn("b@example.com", consentv1.EventKind_EVENT_KIND_OBJECTED, 2))
 		x, _ := tenant.explainOne(t, "a@example.com", news, nil)
 		if got := dated(x.GetDecidedBy()); got != "OBJECTED 2" ||
 			x.GetDecidedBy()[0].GetPseudonym() == "" {
@@ -152,14 +153,14 @@ func TestDecidedByProperty(t *testing.T) {
 				if err != nil {
 					t.Fatalf("policyOf(%d): %v", version, err)
 				}
-				decided := make([]consent.Event, len(x.GetDecidedBy()))
+				decided := make([]event.Event, len(x.GetDecidedBy()))
 				for i, e := range x.GetDecidedBy() {
 					decided[i] = EventOf(e.GetEvent())
 				}
 				c := foldContext(policy.names, decided)
 				p := policy.WithNames(policy.names, c.Names).Permission(permission)
-				explain := func(events []consent.Event) (reason consent.Reason, why string) {
-					by := consent.Explain(p, consent.FoldHistory(events, c), consent.Question{},
+				explain := func(events []event.Event) (reason consent.Reason, why string) {
+					by := rules.Explain(p, rules.FoldHistory(events, c), rules.Question{},
 						consent.TimeOf(time.Now()))
 					for _, failed := range by.Failed {
 						if failed.Reason == by.Decision.Reason && failed.Basis == by.Decision.Basis {
@@ -176,7 +177,7 @@ func TestDecidedByProperty(t *testing.T) {
 				}
 				for i, e := range decided {
 					_, without := explain(slices.Concat(decided[:i], decided[i+1:]))
-					if without == all && e.Kind != consent.Confirmed && e.Kind != consent.EvidenceAdded {
+					if without == all && e.Kind != event.Confirmed && e.Kind != event.EvidenceAdded {
 						t.Fatalf("%s: decision %s is unchanged without event %s, want every event "+
 							"in DecidedBy (%s) except Confirmed and EvidenceAdded to be necessary",
 							permission, all, e.Kind, dated(x.GetDecidedBy()))
@@ -199,7 +200,7 @@ func TestDecidedByOptOutDespiteReplayedLift(t *testing.T) {
 purposes:
   games: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}`)
 	write := func(subject string, kind consentv1.EventKind, source string) {
-		e := event(subject, kind, 0, "games")
+		e := eventOn(subject, kind, 0, "games")
 		e.OccurredAt, e.Evidence = nil, &consentv1.Evidence{Source: source}
 		tenant.write(t, e)
 	}

@@ -7,11 +7,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/timestamppb"
-
-	"github.com/consentd/consentd/consent"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 const (
@@ -31,7 +31,7 @@ const rulingPolicy = `purposes:
 
 // proven returns a consent with proof.
 func proven(day int, permissions ...string) *consentv1.Event {
-	e := event(anna, consentv1.EventKind_EVENT_KIND_GRANTED, day, permissions...)
+	e := eventOn(anna, consentv1.EventKind_EVENT_KIND_GRANTED, day, permissions...)
 	e.Evidence = &consentv1.Evidence{
 		Method: consentv1.Method_METHOD_WEB_FORM, Source: "checkout",
 		Reference: fmt.Sprint("forms/", day), NoticeVersion: 3,
@@ -50,7 +50,7 @@ func TestRuling(t *testing.T) {
 		refused    = consentv1.EventKind_EVENT_KIND_REFUSED
 		suppressed = consentv1.EventKind_EVENT_KIND_SUPPRESSED
 	)
-	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, 30)
+	link := eventOn(anna, consentv1.EventKind_EVENT_KIND_LINKED, 30)
 	link.Linked = []string{"1001"}
 	tests := []struct {
 		name, permission string
@@ -59,68 +59,68 @@ func TestRuling(t *testing.T) {
 		unallowed        string // days on which a use was denied
 	}{
 		{
-			"allowed", news, []*consentv1.Event{proven(6, news), event("", used, 20, news)},
+			"allowed", news, []*consentv1.Event{proven(6, news), eventOn("", used, 20, news)},
 			"Yes: consent was given 14 days before",
 			"Ja: die Einwilligung wurde 14 Tage vorher erteilt", "",
 		},
 		{
 			"withdrawn", news, []*consentv1.Event{
-				proven(0, news), event("", used, 1, news), event("", withdrawn, 6, news),
-				event("", used, 20, news),
+				proven(0, news), eventOn("", used, 1, news), eventOn("", withdrawn, 6, news),
+				eventOn("", used, 20, news),
 			},
 			"No: the consent was withdrawn 14 days before",
 			"Nein: die Einwilligung wurde 14 Tage vorher widerrufen", "20",
 		},
 		{
 			"never agreed", news, []*consentv1.Event{
-				event("", withdrawn, 19, news), event("", used, 20, news),
+				eventOn("", withdrawn, 19, news), eventOn("", used, 20, news),
 			},
 			"No: the person opted out 1 day before", "Nein: die Person hat sich 1 Tag vorher abgemeldet", "20",
 		},
 		{
 			"agreed again", news, []*consentv1.Event{
-				proven(0, news), event("", withdrawn, 6, news), event("", used, 7, news),
-				proven(13, news), event("", used, 20, news),
+				proven(0, news), eventOn("", withdrawn, 6, news), eventOn("", used, 7, news),
+				proven(13, news), eventOn("", used, 20, news),
 			},
 			"Yes: consent was given 7 days before", "Ja: die Einwilligung wurde 7 Tage vorher erteilt",
 			"7",
 		},
 		{
 			"objected", news, []*consentv1.Event{
-				proven(0, news), event("", objected, 10), event("", used, 20, news),
+				proven(0, news), eventOn("", objected, 10), eventOn("", used, 20, news),
 			},
 			"No: the person objected to advertising 10 days before",
 			"Nein: die Person hat 10 Tage vorher der Werbung widersprochen", "20",
 		},
 		{
 			"suppressed", news, []*consentv1.Event{
-				proven(0, news), event("", suppressed, 10), event("", used, 20, news),
+				proven(0, news), eventOn("", suppressed, 10), eventOn("", used, 20, news),
 			},
 			"No: the person was put on the suppression list 10 days before",
 			"Nein: die Person wurde 10 Tage vorher auf die Sperrliste gesetzt", "20",
 		},
 		{
 			"refused under another id", news, []*consentv1.Event{
-				proven(0, news), link, event("1001", refused, 18, news), event("", used, 20, news),
+				proven(0, news), link, eventOn("1001", refused, 18, news), eventOn("", used, 20, news),
 			},
 			"No: the person was asked, and refused 2 days before",
 			"Nein: die Person wurde gefragt und hat 2 Tage vorher abgelehnt", "20",
 		},
 		{
-			"never asked", news, []*consentv1.Event{event("", used, 20, news)},
+			"never asked", news, []*consentv1.Event{eventOn("", used, 20, news)},
 			"No: no consent is recorded", "Nein: keine Einwilligung ist erfasst", "20",
 		},
 		{
 			"a consent to one message", "back_in_stock/email", []*consentv1.Event{
-				proven(0, "back_in_stock/email"), event("", used, 20, "back_in_stock/email"),
-				event("", used, 21, "back_in_stock/email"),
+				proven(0, "back_in_stock/email"), eventOn("", used, 20, "back_in_stock/email"),
+				eventOn("", used, 21, "back_in_stock/email"),
 			},
 			"Yes: consent was given 20 days before",
 			"Ja: die Einwilligung wurde 20 Tage vorher erteilt", "21",
 		},
 		{
 			"dormant", "reminders/email", []*consentv1.Event{
-				proven(-40, "reminders/email"), event("", used, 20, "reminders/email"),
+				proven(-40, "reminders/email"), eventOn("", used, 20, "reminders/email"),
 			},
 			"No: the consent given 2 months before wasn't used for too long",
 			"Nein: die 2 Monate vorher erteilte Einwilligung wurde zu lange nicht genutzt", "20",
@@ -177,7 +177,7 @@ func (f *File) unallowed() string {
 func TestRulingSincePolicy(t *testing.T) {
 	tenant := newFixture(t).tenant(t, rulingPolicy)
 	tenant.write(t, proven(0, news))
-	use := event(anna, consentv1.EventKind_EVENT_KIND_USED, 0, news)
+	use := eventOn(anna, consentv1.EventKind_EVENT_KIND_USED, 0, news)
 	use.OccurredAt = nil
 	tenant.write(t, use)
 	used := tenant.read(t, anna).Subjects[0].Events[1].GetEvent().GetOccurredAt().AsTime()
@@ -201,15 +201,15 @@ func TestRulingSincePolicy(t *testing.T) {
 		t.Errorf("DecisionReport(time of use) = %q with notes %q, want ALLOW under the policy at "+
 			"that time", text.Why, text.Notes)
 	}
-	tenant.write(t, event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 1, news))
+	tenant.write(t, eventOn(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 1, news))
 	then, text := ask(used)
 	if then.Allowed || !strings.HasPrefix(text.Why, "the consent was withdrawn ") ||
 		len(text.Notes) != 1 || !strings.Contains(text.Notes[0], "allowed it then") {
 		t.Errorf("DecisionReport() after a backdated withdrawal = %q with notes %q, want DENY "+
 			"with a note about the original decision", text.Why, text.Notes)
 	}
-	tenant.write(t, event(anna, consentv1.EventKind_EVENT_KIND_ERASED, 2))
-	erased := event(anna, consentv1.EventKind_EVENT_KIND_ERASED, 2)
+	tenant.write(t, eventOn(anna, consentv1.EventKind_EVENT_KIND_ERASED, 2))
+	erased := eventOn(anna, consentv1.EventKind_EVENT_KIND_ERASED, 2)
 	erased.OccurredAt = nil
 	tenant.write(t, erased)
 	if then, text := ask(used); then.Allowed || text.Answer != "Not known" {
@@ -226,7 +226,7 @@ func TestUsesByRulesOfTheirTime(t *testing.T) {
 	tenant.write(t, proven(0, news))
 	use := func() {
 		t.Helper()
-		e := event(anna, consentv1.EventKind_EVENT_KIND_USED, 0, news)
+		e := eventOn(anna, consentv1.EventKind_EVENT_KIND_USED, 0, news)
 		e.OccurredAt = nil
 		tenant.write(t, e)
 	}
@@ -235,8 +235,8 @@ func TestUsesByRulesOfTheirTime(t *testing.T) {
 	time.Sleep(step)
 	between := time.Now()
 	time.Sleep(step)
-	_, _, err := f.node.PutPolicy(context.Background(), consent.PolicyPut{
-		Tenant: tenant.Name, RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
+	_, _, err := f.node.PutPolicy(context.Background(), backend.PolicyPut{
+		Tenant: tenant.Name, RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
 		Document: []byte("notice: {current: 4, min_material: 4}\n" + rulingPolicy +
 			"  lottery: {bases: [consent]}\n"),
 	})
@@ -244,7 +244,7 @@ func TestUsesByRulesOfTheirTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	use()
-	early := event(anna, consentv1.EventKind_EVENT_KIND_USED, 0, "lottery")
+	early := eventOn(anna, consentv1.EventKind_EVENT_KIND_USED, 0, "lottery")
 	early.OccurredAt = timestamppb.New(between)
 	tenant.write(t, early)
 	file := tenant.read(t, anna)
@@ -267,7 +267,7 @@ func TestRulingPage(t *testing.T) {
 	const markup = "<b>\u202eforms/1</b>"
 	given := proven(0, news, "newsletter/phone")
 	given.Evidence.Source, given.Evidence.Reference = markup, markup
-	tenant.write(t, given, event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 6, news))
+	tenant.write(t, given, eventOn(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 6, news))
 	ruling, err := tenant.DecisionReport(t.Context(), anna, news, onDay(20).AsTime())
 	if err != nil {
 		t.Fatal(err)
@@ -305,12 +305,12 @@ func TestCustomerOptsOut(t *testing.T) {
   newsletter: {direct_marketing: true, bases: [consent, existing_customer], channels: {email: }}
   offers: {direct_marketing: true, bases: [consent, existing_customer], channels: {email: }}
 `)
-	sale := event(anna, consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, 0)
+	sale := eventOn(anna, consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, 0)
 	sale.Attributes = &consentv1.Attributes{
 		Relationship:    consentv1.Relationship_RELATIONSHIP_CUSTOMER,
 		AddressFromSale: new(true), OptOutNoticeGiven: new(true),
 	}
-	left := event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 6, news)
+	left := eventOn(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 6, news)
 	tenant.write(t, sale, proven(1, news), left)
 
 	file := tenant.read(t, anna)

@@ -8,13 +8,14 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
-
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/midnight"
 	"github.com/consentd/consentd/internal/protoevent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // Receipt describes what an erasure removed and retained for one id.
@@ -130,7 +131,7 @@ func (t *Tenant) receipts(
 
 // countEvents counts the erased and retained events by comparing the history before and after the
 // erasure.
-func (r *Receipt) countEvents(before, after []*consentv1.RecordedEvent, p *consent.Policy) {
+func (r *Receipt) countEvents(before, after []*consentv1.RecordedEvent, p *policy.Policy) {
 	for _, e := range before {
 		r.Erased[kindName(e)]++
 	}
@@ -188,13 +189,13 @@ func (t *Tenant) holdings(
 // expectedAfter predicts the data that remains after an erasure. stamp is the time at which the
 // erasure is written.
 func (h storedData) expectedAfter(
-	erasure *consentv1.Event, stamp *timestamppb.Timestamp, p *consent.Policy,
+	erasure *consentv1.Event, stamp *timestamppb.Timestamp, p *policy.Policy,
 ) (left storedData) {
 	erasure = proto.CloneOf(erasure)
 	erasure.OccurredAt = cmp.Or(erasure.GetOccurredAt(), stamp)
 
 	// Proofs retained by an earlier erasure aren't part of the history, and are unaffected.
-	var history []consent.Event
+	var history []event.Event
 	var recorded []*consentv1.RecordedEvent
 	for _, e := range h.events {
 		if e.GetRetainedUntil() != nil {
@@ -205,7 +206,7 @@ func (h storedData) expectedAfter(
 		recorded = append(recorded, e)
 	}
 
-	for i, effect := range consent.ErasureEffects(history, EventOf(erasure), p) {
+	for i, effect := range rules.ErasureEffects(history, EventOf(erasure), p) {
 		isProof := effect.RetainedUntil > timeOf(stamp) // expired proofs are removed immediately
 		if effect.Folded || effect.Answer != nil || isProof {
 			kept := proto.CloneOf(recorded[i])
@@ -225,14 +226,14 @@ func (h storedData) expectedAfter(
 }
 
 // keep counts a retained event under its retention reason.
-func (r *Receipt) keep(e *consentv1.RecordedEvent, p *consent.Policy) {
+func (r *Receipt) keep(e *consentv1.RecordedEvent, p *policy.Policy) {
 	why := keptDenials
 	switch until := e.GetRetainedUntil(); {
 	case until != nil && isKeptByLaw(e.GetEvent(), p):
 		why = keptCalls
 	case until != nil:
 		why = keptProofs
-	case consent.EventKind(e.GetEvent().GetKind()).ChangesLinks():
+	case event.Kind(e.GetEvent().GetKind()).ChangesLinks():
 		why = keptLinks
 	}
 	i := slices.IndexFunc(r.Kept, func(k Kept) bool { return k.Reason == why.Reason })
@@ -251,17 +252,17 @@ func (r *Receipt) keep(e *consentv1.RecordedEvent, p *consent.Policy) {
 // isKeptByLaw reports whether an event proves a consent to marketing calls for which the policy
 // sets no retention period. A permission that is no longer in the policy counts if its channel is
 // named "phone".
-func isKeptByLaw(e *consentv1.Event, p *consent.Policy) bool {
+func isKeptByLaw(e *consentv1.Event, p *policy.Policy) bool {
 	return slices.ContainsFunc(e.GetScope().GetPermissions(), func(name string) bool {
 		if permission := p.Permission(name); permission != nil {
-			return permission.Kind == consent.KindPhone && permission.KeepProofFor == 0
+			return permission.Kind == event.KindPhone && permission.KeepProofFor == 0
 		}
-		_, channel := consent.SplitPermission(name)
-		return channel == consent.KindPhone.String()
+		_, channel := event.SplitPermission(name)
+		return channel == event.KindPhone.String()
 	})
 }
 
 // kindName returns the name of an event's kind, such as GRANTED.
 func kindName(e *consentv1.RecordedEvent) string {
-	return strings.ToUpper(consent.EventKind(e.GetEvent().GetKind()).String())
+	return strings.ToUpper(event.Kind(e.GetEvent().GetKind()).String())
 }

@@ -44,7 +44,7 @@ func TestReceiptNamesChildsAge(t *testing.T) {
 				tenant.write(t, e)
 			}
 
-			erasure := event(anna, consentv1.EventKind_EVENT_KIND_ERASED, tt.erasedOn)
+			erasure := eventOn(anna, consentv1.EventKind_EVENT_KIND_ERASED, tt.erasedOn)
 			if tt.erasedOn == 0 {
 				erasure.OccurredAt = nil
 			}

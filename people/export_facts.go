@@ -3,16 +3,17 @@ package people
 import (
 	"slices"
 
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/protoevent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
 // asImported converts events to the form in which an importing tenant would store them.
-func asImported(events []*consentv1.Event) []consent.Event {
-	history := make([]consent.Event, len(events))
+func asImported(events []*consentv1.Event) []event.Event {
+	history := make([]event.Event, len(events))
 	for i, e := range events {
 		history[i] = EventOf(e)
 		history[i].Verbatim = hasUndatedFacts(e)
@@ -51,10 +52,10 @@ func withoutRepeatedFacts(s *Subject, events []*consentv1.Event) []*consentv1.Ev
 func factsAfter(events []*consentv1.Event) protoreflect.Message {
 	history := asImported(events)
 	c := foldContext(nil, history)
-	facts := consent.FoldHistory(history, c).Expand(c.Names).Attributes
+	facts := rules.FoldHistory(history, c).Expand(c.Names).Attributes
 
-	event := consent.Event{Kind: consent.AttributesSet, Attributes: facts}
-	return protoevent.Message(&event).GetAttributes().ProtoReflect()
+	ev := event.Event{Kind: event.AttributesSet, Attributes: facts}
+	return protoevent.Message(&ev).GetAttributes().ProtoReflect()
 }
 
 func hasSameValue(a, b protoreflect.Message, field protoreflect.FieldDescriptor) bool {

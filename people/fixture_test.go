@@ -10,17 +10,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // TestMain lowers the default number of property checks, because each one writes to a server. Use
@@ -111,8 +110,8 @@ type testTenant struct{ *Tenant }
 // tenant returns a new tenant with a policy.
 func (f *fixture) tenant(t fataler, policy string) testTenant {
 	name := fmt.Sprint("tenant-", f.number.Add(1))
-	_, _, err := f.node.PutPolicy(context.Background(), consent.PolicyPut{
-		Tenant: name, RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
+	_, _, err := f.node.PutPolicy(context.Background(), backend.PolicyPut{
+		Tenant: name, RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
 		Document: []byte(policy),
 	})
 	if err != nil {
@@ -141,8 +140,8 @@ func (tenant testTenant) read(t fataler, ids ...string) *File {
 	return file
 }
 
-// event returns an event for id that occurred the given number of days after 1 March 2026.
-func event(
+// eventOn returns an event for id that occurred the given number of days after 1 March 2026.
+func eventOn(
 	id string, kind consentv1.EventKind, day int, permissions ...string,
 ) *consentv1.Event {
 	e := &consentv1.Event{Subject: id, Kind: kind, OccurredAt: onDay(day)}

@@ -4,11 +4,10 @@ import (
 	"strings"
 	"testing"
 
-	"pgregory.net/rapid"
-
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"pgregory.net/rapid"
 )
 
 // TestImportKeepsHeldDenials imports a person's document into a tenant that holds an older opt-out.
@@ -17,12 +16,12 @@ func TestImportKeepsHeldDenials(t *testing.T) {
 	const anna, news, web = "anna@example.com", "newsletter/email", "recommendations/web"
 	policy := drawnPolicy(false, false, 3650)
 	from, to := f.tenant(t, policy), f.tenant(t, policy)
-	to.write(t, event(anna, consentv1.EventKind_EVENT_KIND_OBJECTED, 1, news))
-	to.write(t, event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 2, news))
-	from.write(t, event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 2, web))
-	from.write(t, event(anna, consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED, 3, news))
+	to.write(t, eventOn(anna, consentv1.EventKind_EVENT_KIND_OBJECTED, 1, news))
+	to.write(t, eventOn(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 2, news))
+	from.write(t, eventOn(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 2, web))
+	from.write(t, eventOn(anna, consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED, 3, news))
 	for _, permission := range []string{news, web} {
-		grant := event(anna, consentv1.EventKind_EVENT_KIND_GRANTED, 4, permission)
+		grant := eventOn(anna, consentv1.EventKind_EVENT_KIND_GRANTED, 4, permission)
 		grant.Evidence = &consentv1.Evidence{
 			Method: consentv1.Method_METHOD_WEB_FORM, NoticeVersion: 3, Source: "checkout",
 			Reference: "f/1",
@@ -47,8 +46,8 @@ func TestImportKeepsDenialOfOtherPurpose(t *testing.T) {
 	const anna, reminders = "anna@example.com", "reminders/email"
 	policy := drawnPolicy(false, false, 3650)
 	from, to := f.tenant(t, policy), f.tenant(t, policy)
-	to.write(t, event(anna, consentv1.EventKind_EVENT_KIND_REFUSED, 1, "newsletter/email"))
-	from.write(t, event(anna, consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED, 2, reminders))
+	to.write(t, eventOn(anna, consentv1.EventKind_EVENT_KIND_REFUSED, 1, "newsletter/email"))
+	from.write(t, eventOn(anna, consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED, 2, reminders))
 
 	to.load(t, from.document(t, anna))
 	if to.allowed(t, anna)[reminders] {

@@ -7,10 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 const hindsightPolicy = `age_of_consent: {default: 14, by_country: {DE: 16}}
@@ -50,9 +49,9 @@ func TestFactsLearnedLater(t *testing.T) {
 	refusedElsewhere := described("1001", &consentv1.Attributes{GuardianAuthorised: new(false)})
 	authorisedElsewhere := described("1001", authorised.GetAttributes())
 	authorisedElsewhere.OccurredAt = onDay(1)
-	withdrawn := event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 0, news)
+	withdrawn := eventOn(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 0, news)
 	withdrawn.OccurredAt = nil
-	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, 1)
+	link := eventOn(anna, consentv1.EventKind_EVENT_KIND_LINKED, 1)
 	link.Linked = []string{"1001"}
 	type events = []*consentv1.Event
 	const minor = consent.ReasonMinorNoGuardian
@@ -84,8 +83,8 @@ func TestFactsLearnedLater(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			tenant := f.tenant(t, hindsightPolicy)
-			early := event(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news)
-			late := event(anna, consentv1.EventKind_EVENT_KIND_USED, 0, news)
+			early := eventOn(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news)
+			late := eventOn(anna, consentv1.EventKind_EVENT_KIND_USED, 0, news)
 			late.OccurredAt = nil
 			for _, e := range slices.Concat(events{proven(0, news), early}, tt.before, events{late}, tt.later) {
 				for written := time.Now(); time.Since(written) < 3*time.Millisecond; {
@@ -211,7 +210,7 @@ func TestStatedAge(t *testing.T) {
 		OptOutNoticeGiven: new(true),
 	})
 	sale.OccurredAt = onDay(ago)
-	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, ago)
+	link := eventOn(anna, consentv1.EventKind_EVENT_KIND_LINKED, ago)
 	link.Linked = []string{"1001"}
 	const unclear, alone, under = "may have been too young", "oo young to agree alone", "nder 18"
 	for _, tt := range []struct {
@@ -235,7 +234,7 @@ func TestStatedAge(t *testing.T) {
 			tenant, stated := f.tenant(t, hindsightPolicy), described(id, &consentv1.Attributes{})
 			stated.Evidence, stated.OccurredAt = &consentv1.Evidence{}, onDay(tt.day)
 			SetAge(stated, tt.age, time.UTC)
-			tenant.write(t, tt.basis, stated, event(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
+			tenant.write(t, tt.basis, stated, eventOn(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
 			if id != anna {
 				tenant.write(t, link)
 			}
@@ -279,7 +278,7 @@ func TestStatedAge(t *testing.T) {
 func TestAgeWithGuardianRefusal(t *testing.T) {
 	f := newFixture(t)
 	const ago = -400 // keeps all dates in the past
-	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, ago)
+	link := eventOn(anna, consentv1.EventKind_EVENT_KIND_LINKED, ago)
 	link.Linked = []string{"1001"}
 	for age, want := range map[int]string{
 		12: "Your parent or guardian refused this.", 15: "may have been too young",
@@ -291,7 +290,7 @@ func TestAgeWithGuardianRefusal(t *testing.T) {
 			refused := described(id, &consentv1.Attributes{GuardianAuthorised: new(false)})
 			refused.OccurredAt = onDay(30)
 			tenant.write(t, proven(ago, news), link,
-				event(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
+				eventOn(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
 			if age == 12 { // this id's own birth date doesn't explain the denial
 				adult := described(anna, &consentv1.Attributes{BirthDate: new("1980-05-01")})
 				adult.OccurredAt = onDay(ago)
@@ -314,11 +313,11 @@ func TestLettersNameGuardiansRefusal(t *testing.T) {
 	const refused, young = "Your parent or guardian refused this.", "too young"
 	const child, adult = "2018-05-01", "1980-05-01"
 	says := func(id string, day int, agrees bool, permissions ...string) *consentv1.Event {
-		e := event(id, consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, day, permissions...)
+		e := eventOn(id, consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, day, permissions...)
 		e.Attributes = &consentv1.Attributes{GuardianAuthorised: &agrees}
 		return e
 	}
-	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, -9)
+	link := eventOn(anna, consentv1.EventKind_EVENT_KIND_LINKED, -9)
 	link.Linked = []string{"1001"}
 
 	type events = []*consentv1.Event
@@ -340,7 +339,7 @@ func TestLettersNameGuardiansRefusal(t *testing.T) {
 			tenant := f.tenant(t, hindsightPolicy)
 			born := described(anna, &consentv1.Attributes{BirthDate: &tt.born})
 			born.OccurredAt = onDay(-10)
-			mail := event(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news)
+			mail := eventOn(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news)
 			tenant.write(t, append(tt.events, born, proven(0, news), mail)...)
 
 			forStaff, aboutMail := tenant.rulingPages(t, "en")
@@ -376,7 +375,7 @@ func TestChildAsCustomer(t *testing.T) {
 		stated := described(anna, &consentv1.Attributes{GuardianAuthorised: new(false)})
 		stated.Evidence, stated.OccurredAt = &consentv1.Evidence{}, timestamppb.Now()
 		SetAge(stated, 12, time.UTC)
-		mail := event(anna, consentv1.EventKind_EVENT_KIND_USED, 0, news)
+		mail := eventOn(anna, consentv1.EventKind_EVENT_KIND_USED, 0, news)
 		mail.OccurredAt = nil
 		events := []*consentv1.Event{described(anna, &consentv1.Attributes{
 			Relationship: consentv1.Relationship_RELATIONSHIP_CUSTOMER, AddressFromSale: new(true),
@@ -416,7 +415,7 @@ func TestChildAsCustomer(t *testing.T) {
 // decisions.
 func TestConfirmationClaimsOnlyAnswers(t *testing.T) {
 	tenant := newFixture(t).tenant(t, hindsightPolicy)
-	link, other := event(anna, consentv1.EventKind_EVENT_KIND_LINKED, 1), proven(0, news)
+	link, other := eventOn(anna, consentv1.EventKind_EVENT_KIND_LINKED, 1), proven(0, news)
 	link.Linked, other.Subject = []string{"1001"}, "1001"
 	contract := described(anna, &consentv1.Attributes{ContractActive: new(true)})
 	tenant.write(t, other, link, contract)
@@ -448,9 +447,9 @@ func TestConfirmationClaimsOnlyAnswers(t *testing.T) {
 // TestWithdrawalIsNotCalledObjection checks that no page describes a withdrawal as an objection.
 func TestWithdrawalIsNotCalledObjection(t *testing.T) {
 	tenant := newFixture(t).tenant(t, hindsightPolicy)
-	stop := event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 0)
+	stop := eventOn(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 0)
 	stop.Scope = &consentv1.Scope{Everything: true}
-	tenant.write(t, stop, event(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
+	tenant.write(t, stop, eventOn(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
 	file, letter := tenant.rulingPages(t, "de")
 	var full strings.Builder
 	if err := tenant.read(t, anna).HTML(&full, "de"); err != nil {
@@ -467,7 +466,7 @@ func TestWithdrawalIsNotCalledObjection(t *testing.T) {
 func TestObjectionToProfiling(t *testing.T) {
 	tenant := newFixture(t).tenant(t, strings.Replace(hindsightPolicy, "direct_marketing: true",
 		"direct_marketing: true\n    profiling_for_marketing: true", 1))
-	e := event(anna, consentv1.EventKind_EVENT_KIND_OBJECTED, 0)
+	e := eventOn(anna, consentv1.EventKind_EVENT_KIND_OBJECTED, 0)
 	e.Objection = consentv1.ObjectionKind_OBJECTION_KIND_PROFILING
 	e.Scope = &consentv1.Scope{Everything: true}
 	tenant.write(t, e)
@@ -484,7 +483,7 @@ func TestAgeStaysAge(t *testing.T) {
 	e.Evidence = &consentv1.Evidence{}
 	e.OccurredAt = timestamppb.New(time.Date(2025, 12, 31, 23, 30, 0, 0, time.UTC))
 	SetAge(e, 12, time.FixedZone("", 3600))
-	tenant.write(t, e, proven(0, news), event(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
+	tenant.write(t, e, proven(0, news), eventOn(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
 	var letter strings.Builder
 	if err := tenant.read(t, anna).HTML(&letter, "de"); err != nil {
 		t.Fatal(err)
@@ -519,7 +518,7 @@ func TestTextOfNotice(t *testing.T) {
 func TestSimilar(t *testing.T) {
 	tenant := newFixture(t).tenant(t, hindsightPolicy)
 	const clara = "clara.voss1@gmail.com"
-	tenant.write(t, event(clara, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 0, news))
+	tenant.write(t, eventOn(clara, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 0, news))
 	for typed, isNear := range map[string]bool{
 		"clara.voss1@gmial.com": true, "clara.voss1@gmail.con": true, "klara.voss1@gmail.com": true,
 		"clara.vos1@gmail.com": true, "claraa.voss1@gmail.com": true, "claravoss1@gmail.com": true,

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -20,7 +21,7 @@ type Letter struct {
 
 // write executes a template, passing the result of body as .Body.
 func (l Letter) write(
-	to io.Writer, name string, p *consent.Policy, at time.Time, body func(*Renderer) any,
+	to io.Writer, name string, p *policy.Policy, at time.Time, body func(*Renderer) any,
 ) error {
 	w, err := newRenderer(l.Language, l.Zone, p)
 	if err != nil {
@@ -87,26 +88,26 @@ type textLine struct {
 // dataQuestions lists the Art. 15(1) GDPR disclosures, each with its heading and its policy field.
 var dataQuestions = []struct {
 	name words
-	of   func(*consent.Permission) consent.Texts
+	of   func(*policy.Permission) policy.Texts
 }{
 	{
 		words{"Who gets your data", "Wer Ihre Daten bekommt"},
-		func(p *consent.Permission) consent.Texts { return p.Recipients },
+		func(p *policy.Permission) policy.Texts { return p.Recipients },
 	},
 	{
 		words{"How long we keep it", "Wie lange wir sie speichern"},
-		func(p *consent.Permission) consent.Texts { return p.StoragePeriods },
+		func(p *policy.Permission) policy.Texts { return p.StoragePeriods },
 	},
 	{
 		words{"Where it comes from", "Woher sie stammen"},
-		func(p *consent.Permission) consent.Texts { return p.Origins },
+		func(p *policy.Permission) policy.Texts { return p.Origins },
 	},
 }
 
 // dataTexts returns the policy's text for each disclosure in dataQuestions.
 func (w *Renderer) dataTexts() (list []pageTexts) {
 	for _, question := range dataQuestions {
-		lines := w.linesByPurpose(func(p *consent.Permission) string {
+		lines := w.linesByPurpose(func(p *policy.Permission) string {
 			return question.of(p).In(w.tag)
 		})
 		if len(lines) == 0 {
@@ -120,7 +121,7 @@ func (w *Renderer) dataTexts() (list []pageTexts) {
 
 // linesByPurpose returns the text for each purpose, taken from its first permission. Purposes with
 // the same text share a line.
-func (w *Renderer) linesByPurpose(textOf func(*consent.Permission) string) (lines []textLine) {
+func (w *Renderer) linesByPurpose(textOf func(*policy.Permission) string) (lines []textLine) {
 	if w.policy == nil {
 		return nil
 	}
@@ -156,7 +157,7 @@ func (f *File) LacksTexts() bool {
 		return false // the letter says only that nothing is recorded
 	}
 	for _, question := range dataQuestions {
-		isMissing := func(p consent.Permission) bool { return question.of(&p).In("") == "" }
+		isMissing := func(p policy.Permission) bool { return question.of(&p).In("") == "" }
 		if f.policy.Policy == nil || slices.ContainsFunc(f.policy.Permissions, isMissing) {
 			return true
 		}

@@ -5,7 +5,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // titles holds the display titles of a policy's permissions for one renderer. Titles are unique, so
@@ -44,7 +45,7 @@ func newTitles(w *Renderer) *titles {
 		return t
 	}
 
-	twins := map[string][]*consent.Permission{} // permissions grouped by title, to find collisions
+	twins := map[string][]*policy.Permission{} // permissions grouped by title, to find collisions
 	for i := range w.policy.Permissions {
 		p := &w.policy.Permissions[i]
 		t.purposes[p.Purpose] = t.purpose(p.Purpose)
@@ -82,7 +83,7 @@ func (t *titles) of(name string) string {
 		return title
 	}
 
-	plain := t.plain(name, consent.KindNone)
+	plain := t.plain(name, event.KindNone)
 	if t.mayBeShared(name, plain) {
 		return t.withName(plain, name)
 	}
@@ -98,7 +99,7 @@ func (t *titles) mayBeShared(name, plain string) bool {
 	}
 
 	// Extra underscores aren't visible in a title, so "a__b" would look the same as "a_b".
-	purpose, _ := consent.SplitPermission(name)
+	purpose, _ := event.SplitPermission(name)
 	if slices.Contains(strings.Split(purpose, "_"), "") {
 		return true
 	}
@@ -116,8 +117,8 @@ func (t *titles) mayBeShared(name, plain string) bool {
 }
 
 // plain returns the unqualified title of a permission: its purpose, followed by the channel phrase.
-func (t *titles) plain(name string, kind consent.Kind) string {
-	purpose, channel := consent.SplitPermission(name)
+func (t *titles) plain(name string, kind event.ChannelKind) string {
+	purpose, channel := event.SplitPermission(name)
 	title := t.purpose(purpose)
 
 	way := t.w.say(channelWords[kind])
@@ -154,14 +155,14 @@ func (t *titles) withName(title, name string) string {
 
 // distinction returns the qualifier that distinguishes p from other permissions with the same
 // title: its purpose, its channel, or both.
-func distinction(p *consent.Permission, group []*consent.Permission) string {
+func distinction(p *policy.Permission, group []*policy.Permission) string {
 	var parts []string
-	hasOtherPurpose := func(o *consent.Permission) bool { return o.Purpose != p.Purpose }
+	hasOtherPurpose := func(o *policy.Permission) bool { return o.Purpose != p.Purpose }
 	if slices.ContainsFunc(group, hasOtherPurpose) {
 		parts = append(parts, asWords(p.Purpose))
 	}
 
-	isSibling := func(o *consent.Permission) bool { return o != p && o.Purpose == p.Purpose }
+	isSibling := func(o *policy.Permission) bool { return o != p && o.Purpose == p.Purpose }
 	if slices.ContainsFunc(group, isSibling) {
 		parts = append(parts, asWords(p.Channel))
 	}

@@ -5,20 +5,20 @@ import (
 	"strings"
 	"testing"
 
-	"pgregory.net/rapid"
-
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testrapid"
+	"pgregory.net/rapid"
 )
 
 // rendererOf parses a policy document and returns a Renderer for it.
 func rendererOf(t rapid.TB, text, tag string, forStaff bool) *Renderer {
 	t.Helper()
-	policy, err := consent.ParsePolicy([]byte(text))
+	pol, err := rules.ParsePolicy([]byte(text))
 	if err != nil {
 		t.Fatalf("ParsePolicy(): %v; policy:\n%s", err, text)
 	}
-	w, err := newRenderer(tag, nil, policy)
+	w, err := newRenderer(tag, nil, pol)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -118,7 +118,7 @@ func drawTwinsPolicy(t *rapid.T) string {
 }
 
 // simpleTitle returns a permission's title without disambiguating it from other permissions.
-func simpleTitle(w *Renderer, p *consent.Permission) string {
+func simpleTitle(w *Renderer, p *policy.Permission) string {
 	title := strings.ReplaceAll(p.Purpose, "_", " ")
 	switch {
 	case len(p.Titles) > 0:
@@ -141,16 +141,16 @@ func TestTitlesAreDistinct(t *testing.T) {
 	}
 
 	testrapid.Check(t, func(t *rapid.T) {
-		policy := drawTwinsPolicy(t)
+		pol := drawTwinsPolicy(t)
 		tag := rapid.SampledFrom(Languages()).Draw(t, "language")
-		w := rendererOf(t, policy, tag, rapid.Bool().Draw(t, "for staff"))
+		w := rendererOf(t, pol, tag, rapid.Bool().Draw(t, "for staff"))
 
 		owners := map[string]string{}
 		for _, name := range names {
 			title := collapseWhitespace(w.Permission(name))
 			if other, isTaken := owners[title]; isTaken {
 				t.Fatalf("Permission(%s) and Permission(%s) both return %q, want distinct titles; "+
-					"policy:\n%s", other, name, title, policy)
+					"policy:\n%s", other, name, title, pol)
 			}
 			owners[title] = name
 		}
@@ -163,7 +163,7 @@ func TestTitlesAreDistinct(t *testing.T) {
 		for title, group := range sharing {
 			if len(group) == 1 && owners[title] != group[0] {
 				t.Fatalf("Permission(%s) = %q, want %q; policy:\n%s",
-					group[0], w.Permission(group[0]), title, policy)
+					group[0], w.Permission(group[0]), title, pol)
 			}
 		}
 	})

@@ -147,7 +147,7 @@ func TestBusyCallerDoesNotStarveOthers(t *testing.T) {
 	defer occupy(t, r.server.shared.gate, 3)()
 	write := func(kind consentv1.EventKind) error {
 		_, err := r.records.WriteEvents(as(background(t), "record"), &consentv1.WriteEventsRequest{
-			Events: []*consentv1.Event{event(anna, kind, "newsletter/email")},
+			Events: []*consentv1.Event{eventOf(anna, kind, "newsletter/email")},
 		})
 		return err
 	}

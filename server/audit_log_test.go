@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
 )
@@ -116,7 +116,7 @@ func TestRefuseOnlyDenies(t *testing.T) {
 	}
 	for number := range consentv1.EventKind_name {
 		kind := consentv1.EventKind(number)
-		may := consent.EventKind(kind).IsDenial() && kind != consentv1.EventKind_EVENT_KIND_ERASED
+		may := event.Kind(kind).IsDenial() && kind != consentv1.EventKind_EVENT_KIND_ERASED
 		got := !isRefusal(write(as(background(t), "refuse"), &consentv1.Event{Kind: kind}))
 		if got != may {
 			t.Errorf("WriteEvents(%s) with the refuse role: authorized = %t, want %t",
@@ -124,7 +124,7 @@ func TestRefuseOnlyDenies(t *testing.T) {
 		}
 	}
 	// This kind would be a withdrawal if it were truncated to a byte.
-	beyond := consentv1.EventKind(consent.Withdrawn) + 256
+	beyond := consentv1.EventKind(event.Withdrawn) + 256
 	if err := write(as(background(t), "refuse"), &consentv1.Event{Kind: beyond}); !isRefusal(err) {
 		t.Errorf("WriteEvents(unknown kind) with the refuse role = %v, want an authorization error",
 			err)

@@ -6,6 +6,10 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
@@ -15,35 +19,35 @@ import (
 type State interface {
 	// View returns the newest state that satisfies c. It may return ErrStale, ErrNotReady, ErrEpoch
 	// or the context's error.
-	View(ctx context.Context, c consent.Consistency) (consent.View, error)
+	View(ctx context.Context, c consent.Consistency) (backend.View, error)
 	// Record returns a subject's record, or nil if there is none. The record is stored in buf if it
 	// fits, and is at least as new as any previously loaded View.
 	Record(
-		ctx context.Context, t *consent.Tenant, subject string, buf *consent.Buffer,
-	) (consent.Record, error)
+		ctx context.Context, t *policy.Tenant, subject string, buf *rules.Buffer,
+	) (rules.Record, error)
 }
 
 // BatchState is a State that reads several records at once. cluster.Node implements it.
 type BatchState interface {
 	State
-	// Records reads the records of up to consent.BlockSize subjects into a block. It is faster than
+	// Records reads the records of up to rules.BlockSize subjects into a block. It is faster than
 	// calling Record for each subject.
-	Records(ctx context.Context, t *consent.Tenant, subjects []string, into *consent.Block) error
+	Records(ctx context.Context, t *policy.Tenant, subjects []string, into *rules.Block) error
 }
 
 // Records writes events and reads histories.
 type Records interface {
 	// Write returns once the write is durable on a majority.
-	Write(ctx context.Context, w consent.Write) (consent.WriteResult, error)
+	Write(ctx context.Context, w backend.Write) (backend.WriteResult, error)
 	// Preview returns the result that Write would have, and writes nothing.
-	Preview(ctx context.Context, w consent.Write) (consent.WriteResult, error)
+	Preview(ctx context.Context, w backend.Write) (backend.WriteResult, error)
 	// History returns a page of a subject's events, and whether more follow.
 	History(
-		ctx context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
-	) (events []consent.RecordedEvent, more bool, err error)
+		ctx context.Context, t *policy.Tenant, subject string, page backend.HistoryPage,
+	) (events []backend.RecordedEvent, more bool, err error)
 	// EachRecord calls f for every record of a tenant. It stops at the first error from f and
 	// returns that error.
-	EachRecord(ctx context.Context, t *consent.Tenant, f func(consent.Record) error) error
+	EachRecord(ctx context.Context, t *policy.Tenant, f func(rules.Record) error) error
 	// ClusterBound returns the cluster's staleness bound, or 0 while it is unknown. The bound of a
 	// View may be lower.
 	ClusterBound() time.Duration
@@ -54,29 +58,29 @@ type LinkedRecords interface {
 	// OwnRecord returns two versions of a subject's record, read from the same state. The first
 	// excludes the blocking events of linked ids. The second includes them, as State.Record does.
 	OwnRecord(
-		ctx context.Context, t *consent.Tenant, subject string,
-	) (own, served consent.Record, err error)
+		ctx context.Context, t *policy.Tenant, subject string,
+	) (own, served rules.Record, err error)
 }
 
 // Pseudonyms is a Records that stores subjects under pseudonyms. cluster.Node implements it.
 type Pseudonyms interface {
 	// Pseudonym returns the pseudonym of a normalized id.
-	Pseudonym(t *consent.Tenant, subject string) consent.Pseudonym
+	Pseudonym(t *policy.Tenant, subject string) event.Pseudonym
 }
 
 // Policies writes and reads policies.
 type Policies interface {
 	// PutPolicy returns the document's version, and whether that version is new.
 	PutPolicy(
-		ctx context.Context, p consent.PolicyPut,
-	) (v consent.PolicyVersion, changed bool, err error)
+		ctx context.Context, p backend.PolicyPut,
+	) (v backend.PolicyVersion, changed bool, err error)
 	// Policy returns the given version of a policy, or the newest if version is 0.
-	Policy(ctx context.Context, tenant string, version int64) (consent.PolicyVersion, error)
+	Policy(ctx context.Context, tenant string, version int64) (backend.PolicyVersion, error)
 	// PolicyVersions returns up to limit versions less than before, newest first, without their
 	// documents. If before is 0, it starts at the newest version.
 	PolicyVersions(
 		ctx context.Context, tenant string, before int64, limit int,
-	) ([]consent.PolicyVersion, error)
+	) ([]backend.PolicyVersion, error)
 }
 
 // Cluster manages the cluster. Every replica accepts these calls, and forwards leader-only
@@ -116,8 +120,8 @@ type Watching interface {
 	// ErrPositionGone, or ErrOverrun if the reader fell behind. The last argument is a buffer,
 	// which is reused for the changed subjects if it is large enough.
 	Changes(
-		after consent.Revision, most int, space []consent.ChangedSubject,
-	) (consent.Changes, error)
+		after consent.Revision, most int, space []backend.ChangedSubject,
+	) (backend.Changes, error)
 	// Beyond returns a channel that is closed once there may be changes after index, and a function
 	// that the caller must call if it stops waiting.
 	Beyond(index uint64) (reached <-chan struct{}, leave func())
@@ -125,7 +129,7 @@ type Watching interface {
 	// The id must be normalized.
 	Fill(
 		ctx context.Context, tenant, subject string, atLeast consent.Revision,
-	) (consent.FillResult, error)
+	) (backend.FillResult, error)
 	// ClusterBound returns the staleness bound of the cluster.
 	ClusterBound() time.Duration
 }
@@ -153,13 +157,13 @@ type CacheState interface {
 	// Look returns a subject's record and the matching View, fetching the record on a cache miss.
 	// If the View holds a different *Tenant than t, the policy has changed since t was looked up.
 	Look(
-		ctx context.Context, t *consent.Tenant, subject string,
-	) (consent.View, consent.Record, error)
+		ctx context.Context, t *policy.Tenant, subject string,
+	) (backend.View, rules.Record, error)
 	// Held is like Look, but never blocks. It returns false on a cache miss.
-	Held(t *consent.Tenant, subject string) (consent.View, consent.Record, bool)
+	Held(t *policy.Tenant, subject string) (backend.View, rules.Record, bool)
 	// Foresee prefetches the CPU cache lines that Held will read for the subjects. It doesn't
 	// retain the slice.
-	Foresee(t *consent.Tenant, subjects []string)
+	Foresee(t *policy.Tenant, subjects []string)
 }
 
 // LoadReporter is a Cluster that reports the load of each server in its status.

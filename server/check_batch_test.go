@@ -8,6 +8,9 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -88,7 +91,7 @@ func TestBatchNeedsPermissions(t *testing.T) {
 func TestBatchSimilarGoods(t *testing.T) {
 	r := newRig(t)
 	yes := true
-	customer := event("c", consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET)
+	customer := eventOf("c", consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET)
 	customer.Attributes = &consentv1.Attributes{
 		Relationship: consentv1.Relationship_RELATIONSHIP_CUSTOMER, AddressFromSale: &yes,
 		OptOutNoticeGiven: &yes,
@@ -147,15 +150,15 @@ func TestBatchLimits(t *testing.T) {
 type oneHitCache struct{ *memoryCache }
 
 func (oneHitCache) Record(
-	context.Context, *consent.Tenant, string, *consent.Buffer,
-) (consent.Record, error) {
+	context.Context, *policy.Tenant, string, *rules.Buffer,
+) (rules.Record, error) {
 	return nil, consent.ErrStale
 }
 
 func (oneHitCache) Look(
-	context.Context, *consent.Tenant, string,
-) (consent.View, consent.Record, error) {
-	return consent.View{}, nil, consent.ErrStale
+	context.Context, *policy.Tenant, string,
+) (backend.View, rules.Record, error) {
+	return backend.View{}, nil, consent.ErrStale
 }
 
 // TestBatchLooksUpOnce checks that batches and segment chunks look up each record once, so that

@@ -6,6 +6,9 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
@@ -18,23 +21,23 @@ import (
 // GroupRecords is a Records that finds the records of linked ids. cluster.Node implements it.
 type GroupRecords interface {
 	// LinkedRecords returns the records of a subject's linked ids, as a check would see them. Pass
-	// consent.MaxTime for the present. Records for a past time include events recorded after it.
+	// event.MaxTime for the present. Records for a past time include events recorded after it.
 	LinkedRecords(
-		ctx context.Context, t *consent.Tenant, subject string, at consent.Time,
-	) (map[consent.Pseudonym]consent.Record, error)
+		ctx context.Context, t *policy.Tenant, subject string, at consent.Time,
+	) (map[event.Pseudonym]rules.Record, error)
 }
 
 // linkedID is an id linked to the request's subject.
 type linkedID struct {
-	pseudonym consent.Pseudonym
-	record    consent.Record // includes the blocking events of the request's aliases
+	pseudonym event.Pseudonym
+	record    rules.Record // includes the blocking events of the request's aliases
 }
 
 // readLinkedIDs loads the records of the subject's linked ids into x, if the request asks for them.
-// It reads them as of the given time (consent.MaxTime for the present). The aliases' records must
+// It reads them as of the given time (event.MaxTime for the present). The aliases' records must
 // be from the same time.
 func (s *permissionService) readLinkedIDs(
-	ctx context.Context, r *consentv1.ExplainRequest, at consent.Time, aliases []consent.Record,
+	ctx context.Context, r *consentv1.ExplainRequest, at consent.Time, aliases []rules.Record,
 	x *explainer,
 ) error {
 	groups, ok := s.Records.(GroupRecords)
@@ -63,13 +66,13 @@ func (s *permissionService) readLinkedIDs(
 }
 
 // allowedLinked returns the decisions for the linked ids under which p is allowed.
-func (x *explainer) allowedLinked(p *consent.Permission) (allowed []*consentv1.LinkedAnswer) {
+func (x *explainer) allowedLinked(p *policy.Permission) (allowed []*consentv1.LinkedAnswer) {
 	for _, id := range x.linked {
 		other := *x
 		other.record = id.record
 
 		question, vendors := other.questionFor(p)
-		decision := consent.DecideWithin(p, id.record, question, x.moment.Times)
+		decision := rules.DecideWithin(p, id.record, question, x.moment.Times)
 		if vendors != nil {
 			decision = vendors.Decision
 		}

@@ -5,7 +5,11 @@ import (
 	"errors"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -14,12 +18,12 @@ import (
 // PastRecords is a Records that supports point-in-time reads. cluster.Node implements it.
 type PastRecords interface {
 	// PastTenant returns a tenant with the policy that was in effect at the given time, if any.
-	PastTenant(ctx context.Context, name string, at consent.Time) (*consent.Tenant, error)
+	PastTenant(ctx context.Context, name string, at consent.Time) (*policy.Tenant, error)
 	// PastRecord returns a subject's records at the given time. t comes from PastTenant. It returns
 	// consent.ErrPastUnknown if events that applied at that time have since been removed.
 	PastRecord(
-		ctx context.Context, t *consent.Tenant, subject string, at consent.Time,
-	) (consent.PastRecord, error)
+		ctx context.Context, t *policy.Tenant, subject string, at consent.Time,
+	) (backend.PastRecord, error)
 }
 
 // pastQuestion is the state shared by all requests of a point-in-time Explain call.
@@ -73,7 +77,7 @@ func (s *permissionService) explainPast(
 	}
 
 	read := func(
-		ctx context.Context, q *consentv1.ExplainRequest, _ consent.View, x *explainer,
+		ctx context.Context, q *consentv1.ExplainRequest, _ backend.View, x *explainer,
 	) error {
 		if tenantErr != nil {
 			return tenantErr
@@ -99,11 +103,11 @@ func (s *permissionService) explainPast(
 
 // pastTimeOf validates a point-in-time request, and returns its time.
 func (s *permissionService) pastTimeOf(
-	r *consentv1.ExplainRequest, view consent.View,
+	r *consentv1.ExplainRequest, view backend.View,
 ) (consent.Time, error) {
 	at := consent.TimeOf(r.GetAt().AsTime())
 	switch {
-	case r.GetAt().CheckValid() != nil || at < consent.MinTime:
+	case r.GetAt().CheckValid() != nil || at < event.MinTime:
 		return 0, rpcerror.Invalid("at", "invalid time: must be 1970 or later")
 	case at > s.views.ClusterTime(view):
 		return 0, rpcerror.Invalid("at", "time is in the future: omit it for the current answer")
@@ -130,8 +134,8 @@ func (s *permissionService) readPast(
 		return rpcerror.Invalid(field, "it %s", problem)
 	}
 
-	var then, today [1 + checkcore.MaxAliases]consent.PersonRecord
-	var recordedThen, hindsight [1 + checkcore.MaxAliases]consent.Record
+	var then, today [1 + checkcore.MaxAliases]backend.PersonRecord
+	var recordedThen, hindsight [1 + checkcore.MaxAliases]rules.Record
 	for i, id := range p.IDs[:p.N] {
 		past, err := question.records.PastRecord(ctx, x.tenant, id, question.at)
 		if err != nil {
@@ -156,7 +160,7 @@ func (s *permissionService) readPast(
 	if p.Records[0].HasLinks() {
 		x.unlinked = checkcore.Join(x.tenant, then[0].IDs[0].Own, p.Records[1:p.N]...)
 	}
-	x.moment.Times = consent.Instant(question.at)
+	x.moment.Times = rules.Instant(question.at)
 
 	x.hindsight = x.withRecords(hindsight[:p.N])
 	if question.byNewestPolicy {
@@ -179,7 +183,7 @@ func (s *permissionService) readPast(
 
 // withRecords returns an explainer for the same request that uses the given records (the subject's,
 // then its aliases') and omits the evaluation steps.
-func (x *explainer) withRecords(records []consent.Record) *explainer {
+func (x *explainer) withRecords(records []rules.Record) *explainer {
 	return &explainer{
 		person:    x.person,
 		tenant:    x.tenant,

@@ -6,6 +6,10 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -16,9 +20,9 @@ const maxSupposed = 100
 
 // supposedRecord returns the subject's record, including the hypothetical events of the request.
 func (s *permissionService) supposedRecord(
-	ctx context.Context, tenant *consent.Tenant, p *person, list []*consentv1.Event,
+	ctx context.Context, tenant *policy.Tenant, p *person, list []*consentv1.Event,
 	now consent.Time,
-) (consent.Record, error) {
+) (rules.Record, error) {
 	subject, stored := p.IDs[0], p.Records[0]
 	supposed, err := supposedEvents(list, subject, tenant, now)
 	if err != nil || len(supposed) == 0 {
@@ -48,13 +52,13 @@ func (s *permissionService) supposedRecord(
 // foldSupposed folds hypothetical events into a subject's record, as the store does with written
 // events. It reads the history only for an event that needs it.
 func (s *permissionService) foldSupposed(
-	ctx context.Context, tenant *consent.Tenant, subject string, record consent.Record,
-	supposed []consent.Event, now consent.Time,
-) (consent.Record, error) {
+	ctx context.Context, tenant *policy.Tenant, subject string, record rules.Record,
+	supposed []event.Event, now consent.Time,
+) (rules.Record, error) {
 	// Add the names in the events' scopes to a temporary copy of the tenant's name table. If it is
 	// full, the fold fails closed: a blocking event applies to every permission, and a consent to
 	// none.
-	fold := consent.FoldContext{Tenant: tenant.Number, Names: tenant.Names, Index: record.Index()}
+	fold := rules.FoldContext{Tenant: tenant.Number, Names: tenant.Names, Index: record.Index()}
 	for i := range supposed {
 		if names, err := fold.Names.AddScope(supposed[i].Scope); err == nil {
 			fold.Names = names
@@ -63,14 +67,14 @@ func (s *permissionService) foldSupposed(
 
 	// history accumulates the hypothetical events. The recorded events are prepended when first
 	// needed.
-	var history []consent.Event
+	var history []event.Event
 	hasRecorded := false
 	for i := range supposed {
-		event := supposed[i].CorrectClockSkew(record, fold.Names, now)
-		event = event.WithDormant(tenant.Policy, record)
-		if !event.DependsOnHistory(record) {
-			record, _ = consent.Fold(record, event, fold)
-			history = append(history, event)
+		ev := rules.CorrectClockSkew(supposed[i], record, fold.Names, now)
+		ev = rules.WithDormant(ev, tenant.Policy, record)
+		if !rules.DependsOnHistory(&ev, record) {
+			record, _ = rules.Fold(record, ev, fold)
+			history = append(history, ev)
 			continue
 		}
 
@@ -84,9 +88,9 @@ func (s *permissionService) foldSupposed(
 		}
 
 		var keep bool
-		record, _, keep = consent.FoldLate(record, history, event, fold)
+		record, _, keep = rules.FoldLate(record, history, ev, fold)
 		if keep {
-			history = append(history, event)
+			history = append(history, ev)
 		}
 	}
 	return record, nil
@@ -94,21 +98,21 @@ func (s *permissionService) foldSupposed(
 
 // supposedEvents validates hypothetical events, and converts them.
 func supposedEvents(
-	list []*consentv1.Event, subject string, tenant *consent.Tenant, now consent.Time,
-) ([]consent.Event, error) {
+	list []*consentv1.Event, subject string, tenant *policy.Tenant, now consent.Time,
+) ([]event.Event, error) {
 	if n := len(list); n > maxSupposed {
 		return nil, rpcerror.Invalid("suppose", "too many events: got %d, limit is %d",
 			n, maxSupposed)
 	}
 
-	events := make([]consent.Event, 0, len(list))
+	events := make([]event.Event, 0, len(list))
 	for i, sent := range list {
 		field := fmt.Sprintf("suppose[%d]", i)
-		event, err := convert.Event(sent)
+		ev, err := convert.Event(sent)
 		if err != nil {
 			return nil, rpcerror.PrefixField(field, err)
 		}
-		if event.Kind == consent.Linked || event.Kind == consent.Unlinked {
+		if ev.Kind == event.Linked || ev.Kind == event.Unlinked {
 			return nil, rpcerror.Invalid(field+".kind",
 				"links are not allowed here: send the other ids in also_known_as")
 		}
@@ -118,21 +122,21 @@ func supposedEvents(
 				"missing: set the time of the hypothetical event")
 		}
 		// Reject a future-dated consent: clamping it to now could make it override a withdrawal.
-		if event.OccurredAt > now && !event.IsDenial() {
+		if ev.OccurredAt > now && !ev.IsDenial() {
 			return nil, rpcerror.Invalid(field+".occurred_at",
 				"only blocking events can be in the future")
 		}
 
-		normalized, _ := consent.NormalizeSubject(sent.GetSubject(), tenant.KeepsCase())
+		normalized, _ := subjectid.Normalize(sent.GetSubject(), tenant.KeepsCase())
 		if sent.GetSubject() != "" && normalized != subject {
 			return nil, rpcerror.Invalid(field+".subject",
 				"must be empty or equal to the subject field of the request")
 		}
-		if err := convert.FitPolicy(&event, tenant); err != nil {
+		if err := convert.FitPolicy(&ev, tenant); err != nil {
 			return nil, rpcerror.PrefixField(field, err)
 		}
 
-		events = append(events, event.Clamped(now))
+		events = append(events, ev.Clamped(now))
 	}
 	return events, nil
 }

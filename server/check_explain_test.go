@@ -20,7 +20,7 @@ import (
 func TestUnmatchedRowsHaveNoDecision(t *testing.T) {
 	r := newRig(t)
 	r.write(t, grant(anna, "newsletter/email"),
-		event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "newsletter/email"))
+		eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "newsletter/email"))
 	reply := must[*consentv1.ExplainResponse](t)(r.permissions.Explain(
 		background(t), &consentv1.ExplainRequest{
 			Subject: anna, Permissions: []string{"newsletter/email"},
@@ -80,7 +80,7 @@ func TestExplain(t *testing.T) {
 	wantStatus(t, status.FromProto(one.GetExplanations()[1].GetStatus()), codes.NotFound,
 		"UNKNOWN_PERMISSION")
 
-	confirmed := event(" Anna@example.org", consentv1.EventKind_EVENT_KIND_CONFIRMED,
+	confirmed := eventOf(" Anna@example.org", consentv1.EventKind_EVENT_KIND_CONFIRMED,
 		"newsletter/email")
 	confirmed.OccurredAt = ago(30 * time.Minute)
 	supposed := must[*consentv1.ExplainResponse](t)(ask(&consentv1.ExplainRequest{
@@ -98,14 +98,14 @@ func TestExplain(t *testing.T) {
 	}
 
 	_, err := ask(&consentv1.ExplainRequest{
-		Suppose: []*consentv1.Event{event(anna, consentv1.EventKind_EVENT_KIND_ERASED)},
+		Suppose: []*consentv1.Event{eventOf(anna, consentv1.EventKind_EVENT_KIND_ERASED)},
 	})
 	wantViolation(t, err, "suppose[0].occurred_at")
 	for kind, refused := range map[consentv1.EventKind]bool{
 		consentv1.EventKind_EVENT_KIND_CONFIRMED: true,
 		consentv1.EventKind_EVENT_KIND_WITHDRAWN: false,
 	} {
-		soon := event(anna, kind, "newsletter/email")
+		soon := eventOf(anna, kind, "newsletter/email")
 		soon.OccurredAt = ago(-time.Hour)
 		reply, err := ask(&consentv1.ExplainRequest{
 			Permissions: []string{"newsletter/email"}, Suppose: []*consentv1.Event{soon},
@@ -138,7 +138,7 @@ func testFurtherQuestions(t *testing.T, r *rig) {
 	t.Helper()
 	at := ago(30 * time.Minute)
 	supposed := func(kind consentv1.EventKind) []*consentv1.Event {
-		e := event("", kind, "newsletter/email")
+		e := eventOf("", kind, "newsletter/email")
 		e.OccurredAt = at
 		return []*consentv1.Event{e}
 	}
@@ -225,7 +225,7 @@ func TestExplainWithoutPolicy(t *testing.T) {
 	r := newRig(t)
 	_, err := r.records.WriteEvents(background(t), &consentv1.WriteEventsRequest{
 		Tenant: "new",
-		Events: []*consentv1.Event{event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN)},
+		Events: []*consentv1.Event{eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN)},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -64,7 +64,7 @@ func TestHiddenDeviceIsSkipped(t *testing.T) {
 	const md5OfZeros = "9F89C84A559F573636A47FF8DAED0D33"
 	const withdrawn = consentv1.EventKind_EVENT_KIND_WITHDRAWN
 	r := newRig(t)
-	r.write(t, grant(anna, web), event(zeros, withdrawn), event(cookie, withdrawn))
+	r.write(t, grant(anna, web), eventOf(zeros, withdrawn), eventOf(cookie, withdrawn))
 
 	for call, check := range everyCheck(t, r) {
 		ask := func(subject string, further ...string) personAnswer {

@@ -11,6 +11,11 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
+	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -100,7 +105,7 @@ func everyCheck(t *testing.T, r *rig) map[string]func(*consentv1.CheckRequest) p
 func TestCheckWithAliases(t *testing.T) {
 	r := newRig(t)
 	r.write(t, grant(anna, web), grant("bought", web),
-		event(cookie, consentv1.EventKind_EVENT_KIND_WITHDRAWN, web))
+		eventOf(cookie, consentv1.EventKind_EVENT_KIND_WITHDRAWN, web))
 	tests := []struct {
 		name, subject string
 		further       []string
@@ -130,7 +135,7 @@ func TestCheckWithAliases(t *testing.T) {
 			})
 		}
 		for field, further := range map[string][]string{
-			"also_known_as[1]": {cookie, strings.Repeat("x", consent.MaxSubjectBytes+1)},
+			"also_known_as[1]": {cookie, strings.Repeat("x", subjectid.MaxBytes+1)},
 			"also_known_as":    make([]string, 8),
 		} {
 			wantViolation(t, check(&consentv1.CheckRequest{
@@ -145,7 +150,7 @@ func TestCheckWithAliases(t *testing.T) {
 func TestAliasesOverHTTP(t *testing.T) {
 	r := newHTTPRig(t)
 	r.write(t, grant(anna, "recommendations/web"),
-		event(cookie, consentv1.EventKind_EVENT_KIND_WITHDRAWN))
+		eventOf(cookie, consentv1.EventKind_EVENT_KIND_WITHDRAWN))
 	const question = `"subject": "` + anna + `", "also_known_as": ["` + cookie + `"]`
 	const permissions = `"permissions": ["recommendations/web"]`
 	for path, body := range map[string]string{
@@ -177,11 +182,11 @@ func (m *memoryBackend) moveDenial(t *testing.T, from, to string, afterReads int
 		if reads++; reads != afterReads+1 {
 			return nil
 		}
-		_, err := m.Write(context.Background(), consent.Write{
-			Tenant: defaultTenant, RequestID: consent.RequestID{byte(afterReads), 1},
-			Events: []consent.SubjectEvent{
-				{Subject: from, Event: consent.Event{Kind: consent.Unsuppressed}},
-				{Subject: to, Event: consent.Event{Kind: consent.Suppressed}},
+		_, err := m.Write(context.Background(), backend.Write{
+			Tenant: defaultTenant, RequestID: backend.RequestID{byte(afterReads), 1},
+			Events: []event.SubjectEvent{
+				{Subject: from, Event: event.Event{Kind: event.Unsuppressed}},
+				{Subject: to, Event: event.Event{Kind: event.Suppressed}},
 			},
 		})
 		return err
@@ -233,16 +238,16 @@ func noAnswer(context.Context, proto.Message, proto.Message) error { return cons
 // suppress records a consent for anna and a suppression for the given id.
 func (m *memoryBackend) suppress(t *testing.T, subject string) {
 	t.Helper()
-	if _, err := m.Write(t.Context(), consent.Write{
-		Tenant: defaultTenant, Events: []consent.SubjectEvent{
-			{Subject: anna, Event: consent.Event{
-				Kind:  consent.Granted,
-				Scope: consent.Scope{Permissions: []string{"newsletter/phone"}},
-				Evidence: consent.Evidence{
-					NoticeVersion: 3, Method: consent.MethodWebForm, Source: "shop", Reference: "1",
+	if _, err := m.Write(t.Context(), backend.Write{
+		Tenant: defaultTenant, Events: []event.SubjectEvent{
+			{Subject: anna, Event: event.Event{
+				Kind:  event.Granted,
+				Scope: event.Scope{Permissions: []string{"newsletter/phone"}},
+				Evidence: event.Evidence{
+					NoticeVersion: 3, Method: event.MethodWebForm, Source: "shop", Reference: "1",
 				},
 			}},
-			{Subject: subject, Event: consent.Event{Kind: consent.Suppressed}},
+			{Subject: subject, Event: event.Event{Kind: event.Suppressed}},
 		},
 	}); err != nil {
 		t.Fatal(err)
@@ -349,9 +354,9 @@ func TestOldReplicaResponseIsRejected(t *testing.T) {
 // record, and BatchCheck is forwarded to a replica.
 func TestUncachedAliasRecord(t *testing.T) {
 	p := newSidecar(t, func(subject string) bool { return subject != cookie })
-	if _, err := p.memory.Write(t.Context(), consent.Write{
-		Tenant: defaultTenant, Events: []consent.SubjectEvent{
-			{Subject: cookie, Event: consent.Event{Kind: consent.Restricted}},
+	if _, err := p.memory.Write(t.Context(), backend.Write{
+		Tenant: defaultTenant, Events: []event.SubjectEvent{
+			{Subject: cookie, Event: event.Event{Kind: event.Restricted}},
 		},
 	}); err != nil {
 		t.Fatal(err)
@@ -390,11 +395,11 @@ func TestUncachedAliasRecord(t *testing.T) {
 func TestDeniedBy(t *testing.T) {
 
 	r := newRig(t)
-	objected := event("objector", consentv1.EventKind_EVENT_KIND_OBJECTED, web)
+	objected := eventOf("objector", consentv1.EventKind_EVENT_KIND_OBJECTED, web)
 	r.write(t, grant(anna, web), objected,
-		event("w1", consentv1.EventKind_EVENT_KIND_WITHDRAWN, web),
-		event("w2", consentv1.EventKind_EVENT_KIND_WITHDRAWN, web),
-		event("denied", consentv1.EventKind_EVENT_KIND_RESTRICTED))
+		eventOf("w1", consentv1.EventKind_EVENT_KIND_WITHDRAWN, web),
+		eventOf("w2", consentv1.EventKind_EVENT_KIND_WITHDRAWN, web),
+		eventOf("denied", consentv1.EventKind_EVENT_KIND_RESTRICTED))
 	for _, tt := range []struct {
 		name, subject string
 		further, want []string
@@ -427,16 +432,16 @@ func TestDeniedBy(t *testing.T) {
 // in its history.
 func TestSupposedEventsKeepLinkedDenials(t *testing.T) {
 	r := newRig(t)
-	link := event(anna, consentv1.EventKind_EVENT_KIND_LINKED)
+	link := eventOf(anna, consentv1.EventKind_EVENT_KIND_LINKED)
 	link.Scope, link.Linked, link.OccurredAt = nil, []string{cookie}, ago(time.Hour)
-	r.write(t, link, event(cookie, consentv1.EventKind_EVENT_KIND_WITHDRAWN, web))
+	r.write(t, link, eventOf(cookie, consentv1.EventKind_EVENT_KIND_WITHDRAWN, web))
 	r.memory.mu.Lock()
 	tenant := r.memory.tenants[defaultTenant]
 	linked, other := r.memory.subjects[memoryKey{defaultTenant, anna}],
 		r.memory.subjects[memoryKey{defaultTenant, cookie}]
-	own, _, _ := consent.FoldLate(nil, nil, linked.history[0].Event, consent.FoldContext{
+	own, _, _ := rules.FoldLate(nil, nil, linked.history[0].Event, rules.FoldContext{
 		Tenant: tenant.Number, Names: tenant.Names, Index: r.memory.index,
-		Rules: consent.NewestRules,
+		Rules: version.NewestRules,
 	})
 	linked.record = own.WithDenialsOf(other.record, tenant)
 	r.memory.mu.Unlock()

@@ -53,7 +53,7 @@ func packed(ids ...string) *consentv1.SubjectList {
 func TestCheckSegment(t *testing.T) {
 	r := newRig(t)
 	r.write(t, grant(anna, "recommendations/web"),
-		event("bob", consentv1.EventKind_EVENT_KIND_WITHDRAWN))
+		eventOf("bob", consentv1.EventKind_EVENT_KIND_WITHDRAWN))
 	ids := []string{
 		"bob", anna, "", "carl", " ANNA@example.org ", strings.Repeat("x", 257), "d", "e", "f",
 		anna,

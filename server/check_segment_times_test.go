@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/version"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 	dto "github.com/prometheus/client_model/go"
@@ -33,7 +34,7 @@ func optOutTimesOf(permission string) *consentv1.Segment {
 // withdrawAnna records a withdrawal and a later consent, and returns the time of the withdrawal.
 func withdrawAnna(t *testing.T, r *rig) consent.Time {
 	t.Helper()
-	withdrawal := event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN)
+	withdrawal := eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN)
 	withdrawal.OccurredAt = ago(48 * time.Hour)
 	r.write(t, withdrawal, grant(anna, "recommendations/web"))
 	return consent.TimeOf(withdrawal.GetOccurredAt().AsTime())
@@ -100,7 +101,7 @@ func TestOptOutTimesOfWrongClocks(t *testing.T) {
 	future := time.Now().AddDate(5, 0, 0)
 	for _, sent := range []time.Time{time.Unix(0, 0), time.Unix(-1e8, 0), future} {
 		id := fmt.Sprint("sent-", sent.Year())
-		withdrawal := event(id, consentv1.EventKind_EVENT_KIND_WITHDRAWN)
+		withdrawal := eventOf(id, consentv1.EventKind_EVENT_KIND_WITHDRAWN)
 		withdrawal.OccurredAt = timestamppb.New(sent)
 		arrival := consent.TimeOf(r.write(t, withdrawal).GetStamp().AsTime())
 
@@ -122,7 +123,7 @@ func TestOptOutTimesFailClosed(t *testing.T) {
 		call string
 		err  error
 	}{
-		{"Record", consent.ErrUnknownFormat},
+		{"Record", version.ErrUnknownFormat},
 		{"View", consent.ErrStale},
 		{"View", consent.ErrLostWrites},
 	} {
@@ -141,7 +142,7 @@ func TestOptOutTimesFailClosed(t *testing.T) {
 
 func TestOptOutTimesOverHTTP(t *testing.T) {
 	r := newHTTPRig(t, withCallers(t))
-	withdrawal := event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN)
+	withdrawal := eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN)
 	written := must[*consentv1.WriteEventsResponse](t)(r.records.WriteEvents(
 		as(background(t), "record"),
 		&consentv1.WriteEventsRequest{Events: []*consentv1.Event{withdrawal}}))

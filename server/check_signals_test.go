@@ -12,7 +12,7 @@ import (
 // TestCheckSignals sends requests with privacy signals to every check endpoint.
 func TestCheckSignals(t *testing.T) {
 	r := newRig(t)
-	withdrawn := event("withdrawn", consentv1.EventKind_EVENT_KIND_WITHDRAWN, web)
+	withdrawn := eventOf("withdrawn", consentv1.EventKind_EVENT_KIND_WITHDRAWN, web)
 	r.write(t, grant(anna, web), withdrawn)
 	tests := []struct {
 		name, subject string

@@ -15,7 +15,7 @@ import (
 // vendors 2, 32 and 52, and the policy's own vendor 755.
 func TestCheckVendors(t *testing.T) {
 	r := newRig(t)
-	withdrawn := event("withdrawn", consentv1.EventKind_EVENT_KIND_WITHDRAWN, web)
+	withdrawn := eventOf("withdrawn", consentv1.EventKind_EVENT_KIND_WITHDRAWN, web)
 	r.write(t, grant(anna, web), withdrawn)
 	const consented = consentv1.Reason_REASON_CONSENT
 	const invalid = consentv1.Reason_REASON_SIGNAL_INVALID

@@ -11,6 +11,8 @@ import (
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -109,10 +111,10 @@ func TestClusterFormsOverTheNetwork(t *testing.T) {
 	for _, r := range replicas[:3] {
 		r.waitReady(t)
 	}
-	written, err := replicas[1].node.Write(t.Context(), consent.Write{
-		Tenant: "shop", RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
-		Events: []consent.SubjectEvent{
-			{Subject: "anna", Event: consent.Event{Kind: consent.Withdrawn}},
+	written, err := replicas[1].node.Write(t.Context(), backend.Write{
+		Tenant: "shop", RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
+		Events: []event.SubjectEvent{
+			{Subject: "anna", Event: event.Event{Kind: event.Withdrawn}},
 		},
 	})
 	if err != nil {

@@ -10,6 +10,9 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -18,7 +21,7 @@ import (
 )
 
 func TestStatusOf(t *testing.T) {
-	_, policyError := consent.ParsePolicy([]byte(
+	_, policyError := rules.ParsePolicy([]byte(
 		"purposes: {a: {bases: [wishful_thinking]}}\nnonsense: 1",
 	))
 	tests := []struct {
@@ -44,10 +47,10 @@ func TestStatusOf(t *testing.T) {
 		{consent.ErrTooManyNames, codes.FailedPrecondition, "TOO_MANY_NAMES"},
 		{consent.ErrTooManyLinks, codes.FailedPrecondition, "TOO_MANY_LINKS"},
 		{policyError, codes.InvalidArgument, "INVALID_POLICY"},
-		{&consent.EventError{Field: "kind", Message: "no"}, codes.InvalidArgument,
+		{&event.EventError{Field: "kind", Message: "no"}, codes.InvalidArgument,
 			"INVALID_ARGUMENT"},
 		{rpcerror.Invalid("subject", "no"), codes.InvalidArgument, "INVALID_ARGUMENT"},
-		{rpcerror.UnknownPermission(new(consent.Tenant), "a/b"), codes.NotFound,
+		{rpcerror.UnknownPermission(new(policy.Tenant), "a/b"), codes.NotFound,
 			"UNKNOWN_PERMISSION"},
 		{&rpcerror.ShortDeadlineError{Left: time.Second, Takes: time.Minute}, codes.InvalidArgument,
 			"DEADLINE_TOO_SHORT"},
@@ -107,7 +110,7 @@ func TestErrorsReachCallers(t *testing.T) {
 }
 
 func TestPolicyFaultsHaveLines(t *testing.T) {
-	_, err := consent.ParsePolicy([]byte(
+	_, err := rules.ParsePolicy([]byte(
 		"purposes:\n  a: {bases: [contract], necessary_for_contract: true}\nnonsense: 1\nmore: 2\n",
 	))
 	var violations []*errdetails.BadRequest_FieldViolation

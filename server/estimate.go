@@ -4,8 +4,10 @@ import (
 	"context"
 	"time"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/impact"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -18,8 +20,8 @@ type RecordSampler interface {
 	// SampleRecords is like EachRecord, but visits a random sample until shouldStop returns true.
 	// It returns the fraction of the tenant's records sampled, in (0, 1].
 	SampleRecords(
-		ctx context.Context, t *consent.Tenant, shouldStop func() bool,
-		f func(consent.Record) error,
+		ctx context.Context, t *policy.Tenant, shouldStop func() bool,
+		f func(rules.Record) error,
 	) (fraction float64, err error)
 }
 
@@ -30,7 +32,7 @@ type UndoSampler interface {
 	// shouldStop returns true. It returns the number and fraction of subjects sampled.
 	SampleUndo(
 		ctx context.Context, tenant string, number uint64, shouldStop func() bool,
-		visit func(consent.RecordChange),
+		visit func(backend.RecordChange),
 	) (sampled int, fraction float64, err error)
 }
 

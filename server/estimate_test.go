@@ -7,7 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/testing/protocmp"
@@ -17,22 +19,22 @@ import (
 type quarterSampler struct{ *memoryBackend }
 
 func (s quarterSampler) SampleRecords(
-	ctx context.Context, t *consent.Tenant, _ func() bool, f func(consent.Record) error,
+	ctx context.Context, t *policy.Tenant, _ func() bool, f func(rules.Record) error,
 ) (float64, error) {
 	return 0.25, s.EachRecord(ctx, t, f)
 }
 
 func (quarterSampler) Imports(
 	_ context.Context, _ string, _ uint64, _, most int,
-) ([]consent.ListedImport, error) {
-	return []consent.ListedImport{{Number: memoryImport, Subjects: min(most, 80_000)}}, nil
+) ([]backend.ListedImport, error) {
+	return []backend.ListedImport{{Number: memoryImport, Subjects: min(most, 80_000)}}, nil
 }
 
 func (s quarterSampler) SampleUndo(
-	ctx context.Context, tenant string, _ uint64, _ func() bool, visit func(consent.RecordChange),
+	ctx context.Context, tenant string, _ uint64, _ func() bool, visit func(backend.RecordChange),
 ) (int, float64, error) {
-	err := s.EachRecord(ctx, &consent.Tenant{Name: tenant}, func(record consent.Record) error {
-		visit(consent.RecordChange{Before: record})
+	err := s.EachRecord(ctx, &policy.Tenant{Name: tenant}, func(record rules.Record) error {
+		visit(backend.RecordChange{Before: record})
 		return nil
 	})
 	return 20_001, 0.25, err

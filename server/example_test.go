@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/server"
 	"github.com/prometheus/client_golang/prometheus"
 )
@@ -17,13 +20,13 @@ import (
 // unreadyState is a State that is never ready. A real replica uses its cluster.Node instead.
 type unreadyState struct{}
 
-func (unreadyState) View(context.Context, consent.Consistency) (consent.View, error) {
-	return consent.View{}, consent.ErrNotReady
+func (unreadyState) View(context.Context, consent.Consistency) (backend.View, error) {
+	return backend.View{}, consent.ErrNotReady
 }
 
 func (unreadyState) Record(
-	context.Context, *consent.Tenant, string, *consent.Buffer,
-) (consent.Record, error) {
+	context.Context, *policy.Tenant, string, *rules.Buffer,
+) (rules.Record, error) {
 	return nil, consent.ErrNotReady
 }
 

@@ -14,6 +14,11 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/rules/version"
 )
 
 // memoryBackend implements State, Records and Policies in memory. It uses package consent to fold
@@ -23,10 +28,10 @@ type memoryBackend struct {
 	epoch    uint64
 	index    uint64
 	stamp    consent.Time
-	tenants  map[string]*consent.Tenant
+	tenants  map[string]*policy.Tenant
 	subjects map[memoryKey]*memorySubject
-	policies map[string][]consent.PolicyVersion
-	results  map[consent.RequestID]consent.WriteResult
+	policies map[string][]backend.PolicyVersion
+	results  map[backend.RequestID]backend.WriteResult
 
 	changes       []memoryChange // in index order
 	tenantChanges []memoryTenantChange
@@ -36,7 +41,7 @@ type memoryBackend struct {
 
 	bound     time.Duration
 	freshAsOf func() time.Time
-	clocks    *consent.Clocks
+	clocks    *backend.Clocks
 	views     []consent.Consistency
 	writes    []int // number of events in each write
 	fail      func(call string) error
@@ -45,14 +50,14 @@ type memoryBackend struct {
 	// onlyDenials, if set, is returned for any write that contains a non-blocking event.
 	onlyDenials atomic.Pointer[error]
 
-	undone []consent.UndoneSubject // the result of UndoImport
+	undone []backend.UndoneSubject // the result of UndoImport
 }
 
 type memoryKey struct{ tenant, subject string }
 
 type memorySubject struct {
-	record  consent.Record
-	history []consent.RecordedEvent
+	record  rules.Record
+	history []backend.RecordedEvent
 	linked  []string // ids whose opt-outs apply to the subject
 }
 
@@ -60,9 +65,9 @@ const memoryEpoch = 7
 
 func newMemory() *memoryBackend {
 	return &memoryBackend{
-		tenants: map[string]*consent.Tenant{}, subjects: map[memoryKey]*memorySubject{},
-		policies: map[string][]consent.PolicyVersion{},
-		results:  map[consent.RequestID]consent.WriteResult{},
+		tenants: map[string]*policy.Tenant{}, subjects: map[memoryKey]*memorySubject{},
+		policies: map[string][]backend.PolicyVersion{},
+		results:  map[backend.RequestID]backend.WriteResult{},
 		epoch:    memoryEpoch, bound: time.Hour, freshAsOf: time.Now,
 		fail: func(string) error { return nil },
 	}
@@ -81,36 +86,36 @@ func (m *memoryBackend) failWith(f func(call string) error) {
 	m.fail = f
 }
 
-func (m *memoryBackend) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
+func (m *memoryBackend) View(ctx context.Context, c consent.Consistency) (backend.View, error) {
 	if err := m.injectedError("View"); err != nil {
-		return consent.View{}, err
+		return backend.View{}, err
 	}
 	if err := ctx.Err(); err != nil {
-		return consent.View{}, err
+		return backend.View{}, err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.views = append(m.views, c)
 	if c.AtLeast.Epoch != 0 && c.AtLeast.Epoch != m.epoch {
-		return consent.View{}, consent.ErrEpoch
+		return backend.View{}, consent.ErrEpoch
 	}
 	if c.AtLeast.Index > m.index {
-		return consent.View{}, consent.ErrStale
+		return backend.View{}, consent.ErrStale
 	}
-	tenants := make(map[string]*consent.Tenant, len(m.tenants))
+	tenants := make(map[string]*policy.Tenant, len(m.tenants))
 	for name, t := range m.tenants {
 		tenants[name] = t
 	}
-	head := &consent.Head{
+	head := &backend.Head{
 		Revision: consent.Revision{Epoch: m.epoch, Index: m.index}, Stamp: m.stamp,
 		Tenants: tenants,
 	}
-	return consent.View{Head: head, FreshAsOf: m.freshAsOf(), Bound: m.bound, Clocks: m.clocks}, nil
+	return backend.View{Head: head, FreshAsOf: m.freshAsOf(), Bound: m.bound, Clocks: m.clocks}, nil
 }
 
 func (m *memoryBackend) Record(
-	_ context.Context, t *consent.Tenant, subject string, _ *consent.Buffer,
-) (consent.Record, error) {
+	_ context.Context, t *policy.Tenant, subject string, _ *rules.Buffer,
+) (rules.Record, error) {
 	if err := m.injectedError("Record"); err != nil {
 		return nil, err
 	}
@@ -119,8 +124,8 @@ func (m *memoryBackend) Record(
 }
 
 func (m *memoryBackend) OwnRecord(
-	_ context.Context, t *consent.Tenant, subject string,
-) (own, served consent.Record, err error) {
+	_ context.Context, t *policy.Tenant, subject string,
+) (own, served rules.Record, err error) {
 	if err := m.injectedError("OwnRecord"); err != nil {
 		return nil, nil, err
 	}
@@ -128,7 +133,7 @@ func (m *memoryBackend) OwnRecord(
 	return own, served, nil
 }
 
-func (m *memoryBackend) records(t *consent.Tenant, subject string) (own, served consent.Record) {
+func (m *memoryBackend) records(t *policy.Tenant, subject string) (own, served rules.Record) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := m.subjects[memoryKey{t.Name, subject}]
@@ -144,11 +149,11 @@ func (m *memoryBackend) records(t *consent.Tenant, subject string) (own, served 
 	return s.record, served
 }
 
-func (m *memoryBackend) tenant(name string) *consent.Tenant {
+func (m *memoryBackend) tenant(name string) *policy.Tenant {
 	if t := m.tenants[name]; t != nil {
 		return t
 	}
-	return &consent.Tenant{Name: name, Number: uint32(len(m.tenants) + 1)}
+	return &policy.Tenant{Name: name, Number: uint32(len(m.tenants) + 1)}
 }
 
 func (m *memoryBackend) advance() {
@@ -160,17 +165,17 @@ func (m *memoryBackend) advance() {
 	m.stamp = max(m.stamp+1, consent.TimeOf(time.Now()))
 }
 
-func (m *memoryBackend) Write(ctx context.Context, w consent.Write) (consent.WriteResult, error) {
+func (m *memoryBackend) Write(ctx context.Context, w backend.Write) (backend.WriteResult, error) {
 	if err := m.injectedError("Write"); err != nil {
-		return consent.WriteResult{}, err
+		return backend.WriteResult{}, err
 	}
-	allows := func(e consent.SubjectEvent) bool { return !e.Event.IsDenial() }
+	allows := func(e event.SubjectEvent) bool { return !e.Event.IsDenial() }
 	if refusal := m.onlyDenials.Load(); refusal != nil && slices.ContainsFunc(w.Events, allows) {
-		return consent.WriteResult{}, fmt.Errorf("%w (on n1)", *refusal)
+		return backend.WriteResult{}, fmt.Errorf("%w (on n1)", *refusal)
 	}
-	m.lastCaller.Store(consent.CallerOf(ctx))
+	m.lastCaller.Store(backend.CallerOf(ctx))
 	if err := ctx.Err(); err != nil {
-		return consent.WriteResult{}, err
+		return backend.WriteResult{}, err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -180,7 +185,7 @@ func (m *memoryBackend) Write(ctx context.Context, w consent.Write) (consent.Wri
 	m.advance()
 	m.writes = append(m.writes, len(w.Events))
 	t := *m.tenant(w.Tenant)
-	result := consent.WriteResult{
+	result := backend.WriteResult{
 		Revision: consent.Revision{Epoch: m.epoch, Index: m.index}, Stamp: m.stamp,
 	}
 	for i, e := range w.Events {
@@ -189,7 +194,7 @@ func (m *memoryBackend) Write(ctx context.Context, w consent.Write) (consent.Wri
 		next.linked = append(next.linked, e.Linked...)
 		for i := range next.history {
 			if h := &next.history[i]; h.Index == m.index {
-				h.Caller = consent.CallerOf(ctx)
+				h.Caller = backend.CallerOf(ctx)
 			}
 		}
 		m.subjects[key] = next
@@ -205,8 +210,8 @@ func (m *memoryBackend) Write(ctx context.Context, w consent.Write) (consent.Wri
 }
 
 func (m *memoryBackend) fold(
-	t *consent.Tenant, s *memorySubject, e consent.Event, ordinal uint32,
-) (*memorySubject, consent.Effect) {
+	t *policy.Tenant, s *memorySubject, e event.Event, ordinal uint32,
+) (*memorySubject, event.Effect) {
 	if s == nil {
 		s = &memorySubject{}
 	}
@@ -216,18 +221,18 @@ func (m *memoryBackend) fold(
 		panic(err)
 	}
 	t.Names = names
-	c := consent.FoldContext{Tenant: t.Number, Names: names, Index: m.index}
-	var history []consent.Event
+	c := rules.FoldContext{Tenant: t.Number, Names: names, Index: m.index}
+	var history []event.Event
 	for _, h := range s.history {
 		history = append(history, h.Event)
 	}
-	record, effect, keep := consent.FoldLate(s.record, history, e, c)
+	record, effect, keep := rules.FoldLate(s.record, history, e, c)
 	next := &memorySubject{record: record, history: slices.Clone(s.history), linked: s.linked}
 	if keep {
-		next.history = append(next.history, consent.RecordedEvent{
+		next.history = append(next.history, backend.RecordedEvent{
 			Event: e, Stamp: m.stamp, Index: m.index, Ordinal: ordinal,
 		})
-		slices.SortStableFunc(next.history, func(a, b consent.RecordedEvent) int {
+		slices.SortStableFunc(next.history, func(a, b backend.RecordedEvent) int {
 			return cmp.Or(cmp.Compare(a.Event.OccurredAt, b.Event.OccurredAt),
 				cmp.Compare(a.Index, b.Index), cmp.Compare(a.Ordinal, b.Ordinal))
 		})
@@ -235,22 +240,22 @@ func (m *memoryBackend) fold(
 	return next, effect
 }
 
-func (m *memoryBackend) Preview(_ context.Context, w consent.Write) (consent.WriteResult, error) {
+func (m *memoryBackend) Preview(_ context.Context, w backend.Write) (backend.WriteResult, error) {
 	if err := m.injectedError("Preview"); err != nil {
-		return consent.WriteResult{}, err
+		return backend.WriteResult{}, err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	t := *m.tenant(w.Tenant)
 	m.stamp = max(m.stamp, consent.TimeOf(time.Now()))
-	result := consent.WriteResult{
+	result := backend.WriteResult{
 		Revision: consent.Revision{Epoch: m.epoch, Index: m.index}, Stamp: m.stamp,
 	}
 	for i, e := range w.Events {
 		before := m.subjects[memoryKey{w.Tenant, e.Subject}]
 		next, effect := m.fold(&t, before, e.Event, uint32(i))
 		result.Effects = append(result.Effects, effect)
-		change := consent.RecordChange{Subject: e.Subject, After: next.record}
+		change := backend.RecordChange{Subject: e.Subject, After: next.record}
 		if before != nil {
 			change.Before = before.record
 		}
@@ -259,14 +264,14 @@ func (m *memoryBackend) Preview(_ context.Context, w consent.Write) (consent.Wri
 	return result, nil
 }
 
-func (m *memoryBackend) Pseudonym(t *consent.Tenant, subject string) consent.Pseudonym {
+func (m *memoryBackend) Pseudonym(t *policy.Tenant, subject string) event.Pseudonym {
 	return pseudonymOf(memoryKey{t.Name, subject})
 }
 
 func (m *memoryBackend) History(
-	_ context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
+	_ context.Context, t *policy.Tenant, subject string, page backend.HistoryPage,
 ) (
-	events []consent.RecordedEvent, more bool, err error,
+	events []backend.RecordedEvent, more bool, err error,
 ) {
 	if err := m.injectedError("History"); err != nil {
 		return nil, false, err
@@ -292,13 +297,13 @@ func (m *memoryBackend) History(
 }
 
 func (m *memoryBackend) EachRecord(
-	ctx context.Context, t *consent.Tenant, f func(consent.Record) error,
+	ctx context.Context, t *policy.Tenant, f func(rules.Record) error,
 ) error {
 	if err := m.injectedError("EachRecord"); err != nil {
 		return err
 	}
 	m.mu.Lock()
-	var records []consent.Record
+	var records []rules.Record
 	for key, s := range m.subjects {
 		if key.tenant == t.Name {
 			records = append(records, s.record)
@@ -316,39 +321,39 @@ func (m *memoryBackend) EachRecord(
 func (m *memoryBackend) ClusterBound() time.Duration { return m.bound }
 
 func (m *memoryBackend) PutPolicy(
-	_ context.Context, p consent.PolicyPut,
-) (consent.PolicyVersion, bool, error) {
+	_ context.Context, p backend.PolicyPut,
+) (backend.PolicyVersion, bool, error) {
 	if err := m.injectedError("PutPolicy"); err != nil {
-		return consent.PolicyVersion{}, false, err
+		return backend.PolicyVersion{}, false, err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	versions := m.policies[p.Tenant]
-	var newest consent.PolicyVersion
+	var newest backend.PolicyVersion
 	if n := len(versions); n > 0 {
 		newest = versions[n-1]
 	}
-	if p.ETag != "" && p.ETag != cmp.Or(newest.ETag, consent.ETagNone) {
-		return consent.PolicyVersion{}, false, consent.ErrETag
+	if p.ETag != "" && p.ETag != cmp.Or(newest.ETag, backend.ETagNone) {
+		return backend.PolicyVersion{}, false, consent.ErrETag
 	}
 	if newest.Version > 0 && bytes.Equal(newest.Document, p.Document) {
 		return newest, false, nil
 	}
 	m.advance()
-	version := newest.Version + 1
+	number := newest.Version + 1
 	t := *m.tenant(p.Tenant)
-	parsed, err := consent.ParsePolicy(p.Document)
+	parsed, err := rules.ParsePolicy(p.Document)
 	if err != nil {
-		return consent.PolicyVersion{}, false, err
+		return backend.PolicyVersion{}, false, err
 	}
-	if t.Policy, t.Names, err = parsed.Bind(version, t.Names); err != nil {
-		return consent.PolicyVersion{}, false, err
+	if t.Policy, t.Names, err = parsed.Bind(number, t.Names); err != nil {
+		return backend.PolicyVersion{}, false, err
 	}
 	m.tenants[p.Tenant] = &t
 	m.tenantChanges = append(m.tenantChanges, memoryTenantChange{m.index, &t})
-	v := consent.PolicyVersion{
-		Version: version, ETag: fmt.Sprintf("etag-%d", version), Document: p.Document,
-		PutAt: m.stamp, Rules: consent.NewestRules, Note: p.Note,
+	v := backend.PolicyVersion{
+		Version: number, ETag: fmt.Sprintf("etag-%d", number), Document: p.Document,
+		PutAt: m.stamp, Rules: version.NewestRules, Note: p.Note,
 		Revision: consent.Revision{Epoch: m.epoch, Index: m.index},
 	}
 	m.policies[p.Tenant] = append(versions, v)
@@ -356,34 +361,34 @@ func (m *memoryBackend) PutPolicy(
 }
 
 func (m *memoryBackend) Policy(
-	_ context.Context, tenant string, version int64,
-) (consent.PolicyVersion, error) {
+	_ context.Context, tenant string, number int64,
+) (backend.PolicyVersion, error) {
 	if err := m.injectedError("Policy"); err != nil {
-		return consent.PolicyVersion{}, err
+		return backend.PolicyVersion{}, err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	versions := m.policies[tenant]
 	switch {
 	case len(versions) == 0:
-		return consent.PolicyVersion{}, consent.ErrUnknownTenant
-	case version == 0:
+		return backend.PolicyVersion{}, consent.ErrUnknownTenant
+	case number == 0:
 		return versions[len(versions)-1], nil
-	case version > int64(len(versions)):
-		return consent.PolicyVersion{}, consent.ErrUnknownVersion
+	case number > int64(len(versions)):
+		return backend.PolicyVersion{}, consent.ErrUnknownVersion
 	}
-	return versions[version-1], nil
+	return versions[number-1], nil
 }
 
 func (m *memoryBackend) PolicyVersions(
 	_ context.Context, tenant string, before int64, limit int,
-) ([]consent.PolicyVersion, error) {
+) ([]backend.PolicyVersion, error) {
 	if err := m.injectedError("PolicyVersions"); err != nil {
 		return nil, err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var list []consent.PolicyVersion
+	var list []backend.PolicyVersion
 	for _, v := range slices.Backward(m.policies[tenant]) {
 		if (before == 0 || v.Version < before) && len(list) < limit {
 			v.Document = nil
@@ -402,7 +407,7 @@ func (m *memoryBackend) writeSizes() []int {
 // put stores a policy directly, bypassing the server.
 func (m *memoryBackend) put(tb testing.TB, tenant, document string) {
 	tb.Helper()
-	if _, _, err := m.PutPolicy(context.Background(), consent.PolicyPut{
+	if _, _, err := m.PutPolicy(context.Background(), backend.PolicyPut{
 		Tenant: tenant, Document: []byte(document),
 	}); err != nil {
 		tb.Fatal(err)
@@ -416,19 +421,19 @@ func (m *memoryBackend) use(t *testing.T, subject, permission string, times int)
 	defer m.mu.Unlock()
 	m.advance()
 	s := &memorySubject{}
-	var events []consent.Event
+	var events []event.Event
 	for i := range times {
-		e := consent.Event{
-			Kind: consent.Used, OccurredAt: m.stamp - consent.Time(times-i)*1000,
-			Scope: consent.Scope{Permissions: []string{permission}},
+		e := event.Event{
+			Kind: event.Used, OccurredAt: m.stamp - consent.Time(times-i)*1000,
+			Scope: event.Scope{Permissions: []string{permission}},
 		}
 		events = append(events, e)
-		s.history = append(s.history, consent.RecordedEvent{
+		s.history = append(s.history, backend.RecordedEvent{
 			Event: e, Stamp: m.stamp, Index: m.index, Ordinal: uint32(i),
 		})
 	}
 	tenant := m.tenants[defaultTenant]
-	s.record = consent.FoldHistory(events, consent.FoldContext{
+	s.record = rules.FoldHistory(events, rules.FoldContext{
 		Tenant: tenant.Number, Names: tenant.Names, Index: m.index,
 	})
 	m.subjects[memoryKey{defaultTenant, subject}] = s
@@ -438,37 +443,37 @@ func (m *memoryBackend) use(t *testing.T, subject, permission string, times int)
 // change.
 type memoryChange struct {
 	index   uint64
-	subject consent.ChangedSubject
+	subject backend.ChangedSubject
 }
 
 type memoryTenantChange struct {
 	index  uint64
-	tenant *consent.Tenant
+	tenant *policy.Tenant
 }
 
-func pseudonymOf(key memoryKey) consent.Pseudonym {
+func pseudonymOf(key memoryKey) event.Pseudonym {
 	h := fnv.New64a()
 	h.Write([]byte(key.tenant + "\x00" + key.subject))
-	return consent.Pseudonym{h.Sum64(), 0}
+	return event.Pseudonym{h.Sum64(), 0}
 }
 
 func bucketOf(key memoryKey) uint32 { return pseudonymOf(key).Bucket() }
 
 func (m *memoryBackend) addChange(tenant uint32, key memoryKey) {
 	m.changes = append(m.changes, memoryChange{
-		m.index, consent.ChangedSubject{Tenant: tenant, Bucket: bucketOf(key)},
+		m.index, backend.ChangedSubject{Tenant: tenant, Bucket: bucketOf(key)},
 	})
 }
 
 func (m *memoryBackend) Changes(
-	after consent.Revision, most int, space []consent.ChangedSubject,
-) (consent.Changes, error) {
+	after consent.Revision, most int, space []backend.ChangedSubject,
+) (backend.Changes, error) {
 	if err := m.injectedError("Changes"); err != nil {
-		return consent.Changes{}, err
+		return backend.Changes{}, err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	now := consent.Changes{
+	now := backend.Changes{
 		To: consent.Revision{Epoch: m.epoch, Index: m.index}, Subjects: space[:0],
 	}
 	switch {
@@ -476,18 +481,18 @@ func (m *memoryBackend) Changes(
 		for _, t := range m.tenants {
 			now.Tenants = append(now.Tenants, t)
 		}
-		slices.SortFunc(now.Tenants, func(a, b *consent.Tenant) int {
+		slices.SortFunc(now.Tenants, func(a, b *policy.Tenant) int {
 			return strings.Compare(a.Name, b.Name)
 		})
 		return now, nil
 	case after.Epoch != m.epoch:
-		return consent.Changes{}, consent.ErrEpoch
+		return backend.Changes{}, consent.ErrEpoch
 	case after.Index < m.forgottenUpTo:
-		return consent.Changes{}, consent.ErrPositionGone
+		return backend.Changes{}, consent.ErrPositionGone
 	case after.Index < m.overrunUpTo:
-		return consent.Changes{}, consent.ErrOverrun
+		return backend.Changes{}, consent.ErrOverrun
 	case after.Index >= m.index:
-		return consent.Changes{To: after}, nil
+		return backend.Changes{To: after}, nil
 	}
 	for _, t := range m.changes {
 		if t.index <= after.Index {
@@ -503,7 +508,7 @@ func (m *memoryBackend) Changes(
 	}
 	for _, n := range m.tenantChanges {
 		if n.index > after.Index && n.index <= now.To.Index {
-			now.Tenants = slices.DeleteFunc(now.Tenants, func(t *consent.Tenant) bool {
+			now.Tenants = slices.DeleteFunc(now.Tenants, func(t *policy.Tenant) bool {
 				return t.Name == n.tenant.Name
 			})
 			now.Tenants = append(now.Tenants, n.tenant)
@@ -526,20 +531,20 @@ func (m *memoryBackend) Beyond(index uint64) (reached <-chan struct{}, leave fun
 
 func (m *memoryBackend) Fill(
 	ctx context.Context, tenant, subject string, atLeast consent.Revision,
-) (consent.FillResult, error) {
+) (backend.FillResult, error) {
 	if err := m.injectedError("Fill"); err != nil {
-		return consent.FillResult{}, err
+		return backend.FillResult{}, err
 	}
 	if _, err := m.View(ctx, consent.Consistency{AtLeast: atLeast}); err != nil {
-		return consent.FillResult{}, err
+		return backend.FillResult{}, err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.tenants[tenant] == nil {
-		return consent.FillResult{}, consent.ErrUnknownTenant
+		return backend.FillResult{}, consent.ErrUnknownTenant
 	}
 	key := memoryKey{tenant, subject}
-	filled := consent.FillResult{
+	filled := backend.FillResult{
 		Revision: consent.Revision{Epoch: m.epoch, Index: m.index}, Bucket: bucketOf(key),
 	}
 	if s := m.subjects[key]; s != nil {

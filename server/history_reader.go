@@ -4,6 +4,9 @@ import (
 	"context"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/readview"
 )
@@ -16,8 +19,8 @@ type historyReader struct {
 
 // eachEvent calls visit for every event of a subject, starting with the given page.
 func (h historyReader) eachEvent(
-	ctx context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
-	visit func(*consent.RecordedEvent),
+	ctx context.Context, t *policy.Tenant, subject string, page backend.HistoryPage,
+	visit func(*backend.RecordedEvent),
 ) error {
 	page.Limit = convert.MaxPageSize
 	for {
@@ -45,9 +48,9 @@ func (h historyReader) eachEvent(
 
 // eventsToFold returns a subject's full history as input for a fold.
 func (h historyReader) eventsToFold(
-	ctx context.Context, t *consent.Tenant, subject string,
-) (events []consent.Event, err error) {
-	err = h.eachEvent(ctx, t, subject, consent.HistoryPage{}, func(e *consent.RecordedEvent) {
+	ctx context.Context, t *policy.Tenant, subject string,
+) (events []event.Event, err error) {
+	err = h.eachEvent(ctx, t, subject, backend.HistoryPage{}, func(e *backend.RecordedEvent) {
 		events = append(events, e.ToFold())
 	})
 	return events, err
@@ -57,7 +60,7 @@ func (h historyReader) eventsToFold(
 // the local state has that revision.
 func (h historyReader) eventsOfRevision(
 	ctx context.Context, tenant, subject string, revision consent.Revision,
-) ([]consent.RecordedEvent, error) {
+) ([]backend.RecordedEvent, error) {
 	view, err := h.views.View(ctx, consent.Consistency{AtLeast: revision})
 	if err != nil {
 		return nil, err
@@ -67,9 +70,9 @@ func (h historyReader) eventsOfRevision(
 		return nil, consent.ErrUnknownTenant
 	}
 
-	var events []consent.RecordedEvent
-	page := consent.HistoryPage{IncludeRetained: true}
-	err = h.eachEvent(ctx, t, subject, page, func(e *consent.RecordedEvent) {
+	var events []backend.RecordedEvent
+	page := backend.HistoryPage{IncludeRetained: true}
+	err = h.eachEvent(ctx, t, subject, page, func(e *backend.RecordedEvent) {
 		if e.Index == revision.Index {
 			events = append(events, *e)
 		}

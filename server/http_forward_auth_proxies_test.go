@@ -281,7 +281,7 @@ func checkProxy(t *testing.T, r *httpRig, address string) {
 	want("never asked", "", "NO_CONSENT")
 	r.write(t, grant("customer-1", "recommendations/web"))
 	want("consented", "recommendations/web", "CONSENT")
-	r.write(t, event("customer-1", consentv1.EventKind_EVENT_KIND_WITHDRAWN, "recommendations/web"))
+	r.write(t, eventOf("customer-1", consentv1.EventKind_EVENT_KIND_WITHDRAWN, "recommendations/web"))
 	want("withdrawn", "", "WITHDRAWN")
 	if err := r.server.Drain(background(t)); err != nil {
 		t.Fatal(err)

@@ -18,7 +18,7 @@ func TestForwardAuth(t *testing.T) {
 	r := newHTTPRig(t)
 	const ben = "ben@example.org"
 	r.write(t, grant(anna, "recommendations/web"), grant(ben, "recommendations/web"))
-	r.write(t, event(ben, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "recommendations/web"))
+	r.write(t, eventOf(ben, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "recommendations/web"))
 	const web = "?permission=recommendations/web"
 	const both = "?permission=recommendations/web&permission=crm_storage"
 	for _, tt := range []struct{ name, query, headers, allowed, reason string }{

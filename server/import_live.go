@@ -4,7 +4,9 @@ import (
 	"context"
 	"slices"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
@@ -22,9 +24,9 @@ func (s *importSession) writeMessage(ctx context.Context, m *importMessage) erro
 	var links, rest, erasures []importRow
 	for _, row := range m.rows {
 		switch row.events[0].Event.Kind {
-		case consent.Linked:
+		case event.Linked:
 			links = append(links, row)
-		case consent.Erased:
+		case event.Erased:
 			erasures = append(erasures, row)
 		default:
 			rest = append(rest, row)
@@ -56,7 +58,7 @@ func (s *importSession) splitWriteGroups(
 	}
 
 	var blockingRows, otherRows []importRow
-	var buf consent.Buffer
+	var buf rules.Buffer
 	for _, row := range rows {
 		sent := &row.events[0]
 		if !sent.Event.IsDenial() {
@@ -81,10 +83,10 @@ func (s *importSession) splitWriteGroups(
 // may belong to the same person. That happens if a person consents, and then unsubscribes through a
 // system whose clock is slow.
 func (s *importSession) mayOverrideRow(
-	ctx context.Context, t *writeTenant, sent *consent.SubjectEvent, earlierRows []importRow,
-	buf *consent.Buffer,
+	ctx context.Context, t *writeTenant, sent *event.SubjectEvent, earlierRows []importRow,
+	buf *rules.Buffer,
 ) (bool, error) {
-	mayFollow := func(e consent.SubjectEvent) bool { return sent.Event.MayFollowInStream(&e.Event) }
+	mayFollow := func(e event.SubjectEvent) bool { return sent.Event.MayFollowInStream(&e.Event) }
 
 	var datedLater []string
 	for _, row := range earlierRows {
@@ -102,7 +104,7 @@ func (s *importSession) mayOverrideRow(
 	if err != nil {
 		return false, err
 	}
-	return slices.ContainsFunc(person, func(id consent.RecordChange) bool {
+	return slices.ContainsFunc(person, func(id backend.RecordChange) bool {
 		return slices.Contains(datedLater, id.Subject)
 	}), nil
 }
@@ -139,7 +141,7 @@ func (s *importSession) correctClockSkew(
 	}
 
 	names := t.tenant.Names
-	var buf consent.Buffer
+	var buf rules.Buffer
 	for r, row := range rows {
 		rejected := false
 		for n, sent := range row.events {
@@ -152,11 +154,11 @@ func (s *importSession) correctClockSkew(
 			// latest result.
 			at := sent.Event.OccurredAt
 			for _, id := range person {
-				corrected := sent.Event.CorrectClockSkew(id.Before, names, sent.Event.OccurredAt)
+				corrected := rules.CorrectClockSkew(sent.Event, id.Before, names, sent.Event.OccurredAt)
 				at = max(at, corrected.OccurredAt)
 			}
 			row.events[n].Event = sent.Event.FromStream(at)
-			rejected = rejected || sent.Event.MayPrecedeOptOut(record, names)
+			rejected = rejected || rules.MayPrecedeOptOut(sent.Event, record, names)
 		}
 
 		if rejected {
@@ -173,23 +175,23 @@ func (s *importSession) correctClockSkew(
 // applies to. A linked id is identified only by its pseudonym (RecordChange.Subject is empty),
 // unless the caller passes it in the named slice.
 func (s *importSession) personOf(
-	ctx context.Context, t *writeTenant, sent *consent.SubjectEvent,
-	named []string, buf *consent.Buffer,
-) (consent.Record, []consent.RecordChange, error) {
+	ctx context.Context, t *writeTenant, sent *event.SubjectEvent,
+	named []string, buf *rules.Buffer,
+) (rules.Record, []backend.RecordChange, error) {
 	record, err := s.State.Record(ctx, t.tenant, sent.Subject, buf)
 	if err != nil {
 		return nil, nil, err
 	}
 	if !record.HasLinks() || !sent.Event.IsDenial() { // only blocking events apply to linked ids
-		return record, []consent.RecordChange{{Subject: sent.Subject, Before: record}}, nil
+		return record, []backend.RecordChange{{Subject: sent.Subject, Before: record}}, nil
 	}
 
 	// The subject's record lacks the consents of linked ids. Preview the write to get the full
 	// records of those ids.
-	preview, err := s.Records.Preview(ctx, consent.Write{
+	preview, err := s.Records.Preview(ctx, backend.Write{
 		Tenant:   s.tenant,
 		Import:   true,
-		Events:   []consent.SubjectEvent{*sent},
+		Events:   []event.SubjectEvent{*sent},
 		Compared: named,
 	})
 	return record, preview.Records, err

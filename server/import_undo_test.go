@@ -6,8 +6,10 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/testing/protocmp"
 )
@@ -20,7 +22,7 @@ func (m *memoryBackend) BeginImport(context.Context, string, uint64) (uint64, er
 
 func (m *memoryBackend) UndoImport(
 	_ context.Context, _ string, number uint64, _ string, _ int,
-	visit func(consent.UndoneSubject),
+	visit func(backend.UndoneSubject),
 ) (next string, revision consent.Revision, err error) {
 	if err := m.injectedError("UndoImport"); err != nil {
 		return "", revision, err
@@ -38,12 +40,12 @@ func (m *memoryBackend) UndoImport(
 
 func (m *memoryBackend) Imports(
 	context.Context, string, uint64, int, int,
-) ([]consent.ListedImport, error) {
-	return []consent.ListedImport{{Number: memoryImport}}, m.injectedError("Imports")
+) ([]backend.ListedImport, error) {
+	return []backend.ListedImport{{Number: memoryImport}}, m.injectedError("Imports")
 }
 
 func (m *memoryBackend) PreviewUndo(
-	context.Context, string, uint64, func(consent.RecordChange),
+	context.Context, string, uint64, func(backend.RecordChange),
 ) error {
 	return m.injectedError("PreviewUndo")
 }
@@ -55,14 +57,14 @@ func TestUndoImport(t *testing.T) {
 	r.write(t, grant(anna, "recommendations/web"))
 	allowed, tenant := r.memory.subjects[memoryKey{defaultTenant, anna}].record,
 		r.memory.tenants[defaultTenant]
-	denied, _ := consent.Fold(allowed, consent.Event{
-		Kind: consent.Withdrawn, OccurredAt: allowed.Newest() + 1,
-	}, consent.FoldContext{Tenant: tenant.Number, Names: tenant.Names, Index: 9})
-	r.memory.undone = []consent.UndoneSubject{
+	denied, _ := rules.Fold(allowed, event.Event{
+		Kind: event.Withdrawn, OccurredAt: allowed.Newest() + 1,
+	}, rules.FoldContext{Tenant: tenant.Number, Names: tenant.Names, Index: 9})
+	r.memory.undone = []backend.UndoneSubject{
 		{Row: 1, Before: denied, After: allowed}, {Row: 2, Before: denied, After: denied},
 		{Row: 3, Before: allowed, After: nil, HasLater: true},
 		{Row: 4, Before: allowed, After: denied},
-		{HasLater: true, Linked: []consent.RecordChange{{Before: denied, After: allowed}}},
+		{HasLater: true, Linked: []backend.RecordChange{{Before: denied, After: allowed}}},
 	}
 	got, err := r.records.UndoImport(background(t), &consentv1.UndoImportRequest{
 		Number: memoryImport,

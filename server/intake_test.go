@@ -243,7 +243,7 @@ func sendChunks(t *testing.T, r *intakeRig, chunks int) {
 
 func sendOptOut(t *testing.T, r *intakeRig) {
 	t.Helper()
-	r.write(t, event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "newsletter/email"))
+	r.write(t, eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "newsletter/email"))
 }
 
 func sendProbe(t *testing.T, r *intakeRig) {

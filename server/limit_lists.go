@@ -1,7 +1,7 @@
 package server
 
 import (
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/changefeed"
@@ -130,7 +130,7 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 		Remedy: "send several messages",
 	},
 	"consent.v1.ImportRow.events": {
-		Each:   consent.MaxRowEvents,
+		Each:   backend.MaxRowEvents,
 		Slack:  rowSlack,
 		Remedy: "send several rows",
 	},

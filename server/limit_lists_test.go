@@ -402,7 +402,7 @@ func TestLimitsOfOtherPackages(t *testing.T) {
 		t.Errorf("checkVendors() limit does not match maxVendors (%d)", maxVendors)
 	}
 
-	withdrawal := event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "p")
+	withdrawal := eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "p")
 	for i := range maxScopeNames + 1 {
 		withdrawal.Scope.Purposes = append(withdrawal.Scope.Purposes, fmt.Sprint("p", i))
 		if _, err := convert.Event(withdrawal); (err == nil) != (i < maxScopeNames) {
@@ -424,7 +424,7 @@ func TestIgnoredListsAreAccepted(t *testing.T) {
 	}
 
 	_, err = r.records.WriteEvents(background(t), &consentv1.WriteEventsRequest{
-		Events:   []*consentv1.Event{event(anna, consentv1.EventKind_EVENT_KIND_SUPPRESSED)},
+		Events:   []*consentv1.Event{eventOf(anna, consentv1.EventKind_EVENT_KIND_SUPPRESSED)},
 		Compared: make([]string, 60_000),
 	})
 	if err != nil {

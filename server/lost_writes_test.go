@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -16,7 +17,7 @@ const migrationText = "the replicas were upgraded"
 // migratingState simulates a replica that can't serve checks while it migrates after an upgrade.
 type migratingState struct{ State }
 
-func (s migratingState) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
+func (s migratingState) View(ctx context.Context, c consent.Consistency) (backend.View, error) {
 	view, err := s.State.View(ctx, c)
 	view.Bound = 0
 	return view, err

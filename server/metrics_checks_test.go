@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/callers"
@@ -277,7 +278,7 @@ type hangingState struct {
 	giveUp func()
 }
 
-func (s hangingState) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
+func (s hangingState) View(ctx context.Context, c consent.Consistency) (backend.View, error) {
 	// Skip background reads, which are never canceled and would block forever.
 	if isCall := ctx.Done() != nil; isCall {
 		s.giveUp()

@@ -11,9 +11,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -189,11 +190,11 @@ func TestDistantImportsHaveARateLimit(t *testing.T) {
 		checkOften(t, r)
 
 		session := importSession{sharedState: r.server.shared}
-		session.write = func(context.Context, consent.Write) (consent.WriteResult, error) {
-			return consent.WriteResult{}, nil
+		session.write = func(context.Context, backend.Write) (backend.WriteResult, error) {
+			return backend.WriteResult{}, nil
 		}
 		for range 2 {
-			write := consent.Write{Events: make([]consent.SubjectEvent, 320)}
+			write := backend.Write{Events: make([]event.SubjectEvent, 320)}
 			if _, err := session.writeWithRetry(t.Context(), write); err != nil {
 				t.Fatal(err)
 			}

@@ -9,8 +9,12 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/impact"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 )
@@ -26,15 +30,15 @@ const (
 // policy is that version's parsed document. It uses about half of the time until ctx's deadline,
 // and estimates if that isn't enough. The result is empty if counting fails.
 func (s *Server) PolicyEffects(
-	ctx context.Context, tenant string, version int64, policy *consent.Policy,
+	ctx context.Context, tenant string, version int64, pol *policy.Policy,
 ) *consentv1.PutPolicyResponse {
-	return (&policyService{sharedState: s.shared}).recount(ctx, tenant, version, true, policy)
+	return (&policyService{sharedState: s.shared}).recount(ctx, tenant, version, true, pol)
 }
 
 // countAffected is a best-effort comparePolicies. The result is an estimate if time runs out, and
 // empty if the comparison fails.
 func (s *policyService) countAffected(
-	ctx context.Context, tenant string, before consent.PolicyVersion, to *consent.Policy,
+	ctx context.Context, tenant string, before backend.PolicyVersion, to *policy.Policy,
 ) *consentv1.PutPolicyResponse {
 	spare := spareTime(ctx)
 	end := sampleEnd{time.Now().Add(spare)}
@@ -45,7 +49,7 @@ func (s *policyService) countAffected(
 	defer cancel()
 
 	response := &consentv1.PutPolicyResponse{Policy: &consentv1.Policy{Tenant: tenant}}
-	if err := s.comparePolicies(ctx, response, before, to, consent.Question{}, end); err != nil {
+	if err := s.comparePolicies(ctx, response, before, to, rules.Question{}, end); err != nil {
 		s.Logger.LogAttrs(ctx, slog.LevelWarn, "failed to count people affected by a policy",
 			slog.String("tenant", tenant), slog.Any("error", err))
 		response.Reset()
@@ -56,8 +60,8 @@ func (s *policyService) countAffected(
 // comparePolicies fills in the response fields that describe the impact of a policy. before may be
 // empty. It reads the tenant's records until the sampling deadline, without blocking writes.
 func (s *policyService) comparePolicies(
-	ctx context.Context, response *consentv1.PutPolicyResponse, before consent.PolicyVersion,
-	to *consent.Policy, question consent.Question, end sampleEnd,
+	ctx context.Context, response *consentv1.PutPolicyResponse, before backend.PolicyVersion,
+	to *policy.Policy, question rules.Question, end sampleEnd,
 ) error {
 	view, err := s.views.View(ctx, consent.Consistency{})
 	if err != nil {
@@ -76,20 +80,20 @@ func (s *policyService) comparePolicies(
 	}
 
 	compared := impact.New(from, to)
-	needsSaleDay := slices.ContainsFunc(to.Permissions, func(p consent.Permission) bool {
+	needsSaleDay := slices.ContainsFunc(to.Permissions, func(p policy.Permission) bool {
 		return p.SaleDayNeeded && p.HasBasis(consent.BasisExistingCustomer)
 	})
 	// optOuts counts the newly allowed people who have an earlier opt-out, keyed by the name that
 	// they opted out of.
-	optOuts := map[consent.NameID]int{}
+	optOuts := map[event.NameID]int{}
 
 	now := consent.TimeOf(s.Now())
 	var deletions *retention.Counter
 	if retention.IsEnabled(to) {
-		deletions = retention.NewCounter(&consent.Tenant{Policy: to, Names: tenant.Names}, now)
+		deletions = retention.NewCounter(&policy.Tenant{Policy: to, Names: tenant.Names}, now)
 	}
 
-	fraction, err := s.sampleRecords(ctx, tenant, end, func(record consent.Record) error {
+	fraction, err := s.sampleRecords(ctx, tenant, end, func(record rules.Record) error {
 		if compared.Compared%ctxCheckInterval == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -136,11 +140,11 @@ func (s *policyService) comparePolicies(
 // bindPolicies binds a stored version and a new policy to the tenant's name table, so that both can
 // evaluate its records. from is nil if before is empty.
 func bindPolicies(
-	tenant *consent.Tenant, before consent.PolicyVersion, policy *consent.Policy,
-) (from, to *consent.Policy, err error) {
+	tenant *policy.Tenant, before backend.PolicyVersion, pol *policy.Policy,
+) (from, to *policy.Policy, err error) {
 	names := tenant.Names
 	if before.Version > 0 {
-		parsed, err := consent.ParsePolicyBy(before.Document, before.Rules)
+		parsed, err := rules.ParsePolicyBy(before.Document, before.Rules)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -150,13 +154,13 @@ func bindPolicies(
 		}
 	}
 
-	to, _, err = policy.Replacing(tenant.Policy).Bind(0, names)
+	to, _, err = pol.Replacing(tenant.Policy).Bind(0, names)
 	return from, to, err
 }
 
 // mostFrequentNames returns up to maxRefusedNames names, the name with the highest count first.
-func mostFrequentNames(counts map[consent.NameID]int, names *consent.Names) (list []string) {
-	ids := slices.SortedFunc(maps.Keys(counts), func(a, b consent.NameID) int {
+func mostFrequentNames(counts map[event.NameID]int, names *event.Names) (list []string) {
+	ids := slices.SortedFunc(maps.Keys(counts), func(a, b event.NameID) int {
 		return cmp.Or(cmp.Compare(counts[b], counts[a]), cmp.Compare(a, b))
 	})
 
@@ -202,7 +206,7 @@ func protoFlips(compared *impact.Comparison) (flips []*consentv1.Flip) {
 
 // sampleRecords calls f for a tenant's records until the sampling deadline.
 func (s *policyService) sampleRecords(
-	ctx context.Context, t *consent.Tenant, end sampleEnd, f func(consent.Record) error,
+	ctx context.Context, t *policy.Tenant, end sampleEnd, f func(rules.Record) error,
 ) (impact.Fraction, error) {
 	sampler, can := s.Records.(RecordSampler)
 	if !can {

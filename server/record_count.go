@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -26,9 +28,9 @@ func (s *recordService) CountRecords(
 	}
 
 	response := new(consentv1.CountRecordsResponse)
-	buffer := new(consent.Buffer)
+	buffer := new(rules.Buffer)
 	for _, id := range r.GetSubjects() {
-		subject, isUsable := consent.NormalizeSubject(id, tenant.KeepsCase())
+		subject, isUsable := subjectid.Normalize(id, tenant.KeepsCase())
 		if !isUsable {
 			continue
 		}
@@ -49,9 +51,9 @@ func (s *recordService) CountRecords(
 }
 
 // hasRecords reports whether anything is recorded for a tenant. It stops at the first record.
-func (s *recordService) hasRecords(ctx context.Context, t *consent.Tenant) (bool, error) {
+func (s *recordService) hasRecords(ctx context.Context, t *policy.Tenant) (bool, error) {
 	found := errors.New("scan stopped at the first record")
-	err := s.Records.EachRecord(ctx, t, func(consent.Record) error { return found })
+	err := s.Records.EachRecord(ctx, t, func(rules.Record) error { return found })
 	if errors.Is(err, found) {
 		return true, nil
 	}

@@ -7,7 +7,11 @@ import (
 	"encoding/binary"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/protoevent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/readview"
@@ -38,7 +42,7 @@ func (s *recordService) ListEvents(
 		return nil, err
 	}
 
-	page := consent.HistoryPage{
+	page := backend.HistoryPage{
 		AfterTime:       after.OccurredAt,
 		AfterIndex:      after.Index,
 		AfterOrdinal:    after.Ordinal,
@@ -77,22 +81,22 @@ func (s *recordService) ListEvents(
 // Both maps are nil if the subject has no retractions.
 type pageRetractions struct {
 	// retractionOf contains the effective retraction of each retracted event.
-	retractionOf map[consent.EventID]*consent.Event
+	retractionOf map[event.ID]*event.Event
 	// named holds the events that this page's retractions refer to, or nil for an event that no
 	// longer exists.
-	named map[consent.EventID]*consent.RecordedEvent
+	named map[event.ID]*backend.RecordedEvent
 }
 
 // retractionsOf matches the events of a page with their retractions, and the page's retractions
 // with their targets. It reads the whole history only if the page contains a retraction, which is
 // rare.
 func (s *recordService) retractionsOf(
-	ctx context.Context, t *consent.Tenant, subject string, page consent.HistoryPage,
-	events []consent.RecordedEvent,
+	ctx context.Context, t *policy.Tenant, subject string, page backend.HistoryPage,
+	events []backend.RecordedEvent,
 ) (pageRetractions, error) {
-	var history []consent.Event
-	onlyRetractions := consent.HistoryPage{Kind: consent.Retracted}
-	err := s.histories.eachEvent(ctx, t, subject, onlyRetractions, func(e *consent.RecordedEvent) {
+	var history []event.Event
+	onlyRetractions := backend.HistoryPage{Kind: event.Retracted}
+	err := s.histories.eachEvent(ctx, t, subject, onlyRetractions, func(e *backend.RecordedEvent) {
 		history = append(history, e.Event)
 	})
 	if err != nil || len(history) == 0 {
@@ -100,20 +104,20 @@ func (s *recordService) retractionsOf(
 	}
 
 	found := pageRetractions{
-		retractionOf: map[consent.EventID]*consent.Event{},
-		named:        map[consent.EventID]*consent.RecordedEvent{},
+		retractionOf: map[event.ID]*event.Event{},
+		named:        map[event.ID]*backend.RecordedEvent{},
 	}
 
 	// To find which of the page's events were retracted, combine them with the subject's
 	// retractions. The rest of the history isn't needed.
 	for i := range events {
-		if event := &events[i].Event; event.Kind == consent.Retracted {
-			found.named[event.Retraction.Of] = nil
+		if ev := &events[i].Event; ev.Kind == event.Retracted {
+			found.named[ev.Retraction.Of] = nil
 		} else {
-			history = append(history, *event)
+			history = append(history, *ev)
 		}
 	}
-	for i, retraction := range consent.Retractions(history) {
+	for i, retraction := range rules.Retractions(history) {
 		if retraction >= 0 {
 			found.retractionOf[history[i].ID()] = &history[retraction]
 		}
@@ -122,8 +126,8 @@ func (s *recordService) retractionsOf(
 		return found, nil
 	}
 
-	everything := consent.HistoryPage{IncludeRetained: page.IncludeRetained}
-	err = s.histories.eachEvent(ctx, t, subject, everything, func(e *consent.RecordedEvent) {
+	everything := backend.HistoryPage{IncludeRetained: page.IncludeRetained}
+	err = s.histories.eachEvent(ctx, t, subject, everything, func(e *backend.RecordedEvent) {
 		if _, isNamed := found.named[e.Event.ID()]; isNamed {
 			found.named[e.Event.ID()] = e
 		}
@@ -133,7 +137,7 @@ func (s *recordService) retractionsOf(
 
 // addTo adds retraction details to message. For a retracted event, these are the retraction's time
 // and author. For a retraction, they are its target's revision and position.
-func (r *pageRetractions) addTo(message *consentv1.RecordedEvent, e *consent.Event, epoch uint64) {
+func (r *pageRetractions) addTo(message *consentv1.RecordedEvent, e *event.Event, epoch uint64) {
 	if len(r.retractionOf) == 0 && len(r.named) == 0 {
 		return // avoids the hashing in e.ID
 	}
@@ -142,7 +146,7 @@ func (r *pageRetractions) addTo(message *consentv1.RecordedEvent, e *consent.Eve
 		message.RetractedAt = protoevent.Timestamp(retraction.OccurredAt)
 		message.RetractedBy = retraction.Retraction.Author
 	}
-	if named := r.named[e.Retraction.Of]; named != nil && e.Kind == consent.Retracted {
+	if named := r.named[e.Retraction.Of]; named != nil && e.Kind == event.Retracted {
 		revision := consent.Revision{Epoch: epoch, Index: named.Index}
 		message.Event.Retraction.Revision = revision.String()
 		message.Event.Retraction.Position = &named.Ordinal
@@ -151,7 +155,7 @@ func (r *pageRetractions) addTo(message *consentv1.RecordedEvent, e *consent.Eve
 
 // protoRecordedEvent converts an event on the page to protobuf.
 func (r *pageRetractions) protoRecordedEvent(
-	e *consent.RecordedEvent, epoch uint64,
+	e *backend.RecordedEvent, epoch uint64,
 ) *consentv1.RecordedEvent {
 	message := &consentv1.RecordedEvent{
 		Event:         protoevent.Message(&e.Event),
@@ -167,7 +171,7 @@ func (r *pageRetractions) protoRecordedEvent(
 		message.LinkedIds = uint32(n - 1)
 		message.Link = linkName(e.Event.Linked)
 	}
-	if e.Event.Kind == consent.Retracted {
+	if e.Event.Kind == event.Retracted {
 		message.Event.Retraction = &consentv1.Retraction{
 			Reason: e.Event.Retraction.Reason,
 			Author: e.Event.Retraction.Author,
@@ -180,7 +184,7 @@ func (r *pageRetractions) protoRecordedEvent(
 
 // linkName returns an identifier for a link. It survives a restore, reveals nothing about the ids,
 // and is unique within a tenant.
-func linkName(ids []consent.Pseudonym) string {
+func linkName(ids []event.Pseudonym) string {
 	hash := sha256.New()
 	for _, id := range ids {
 		_ = binary.Write(hash, binary.BigEndian, id) // a hash returns no error

@@ -69,7 +69,7 @@ func (b recordedBatch) Fetch(ctx context.Context) {
 func TestSmallListsFetchTheirMisses(t *testing.T) {
 	memory := newRig(t)
 	memory.write(t, grant("hit", "recommendations/web"), grant(anna, "recommendations/web"),
-		event("bob", consentv1.EventKind_EVENT_KIND_WITHDRAWN))
+		eventOf("bob", consentv1.EventKind_EVENT_KIND_WITHDRAWN))
 	isCached := func(subject string) bool { return subject == "hit" }
 	cache := fetchRecorder{
 		batchingCache{&memoryCache{State: memory.memory, isCached: isCached}},

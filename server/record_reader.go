@@ -7,7 +7,10 @@ import (
 	"sync"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/tasks"
@@ -46,7 +49,7 @@ var errBatched = fmt.Errorf("waiting for a batch fetch: %w", readview.ErrWouldBl
 // person is a pooled checkcore.Person with memory for its records.
 type person struct {
 	checkcore.Person
-	buffers [1 + checkcore.MaxAliases]consent.Buffer
+	buffers [1 + checkcore.MaxAliases]rules.Buffer
 	misses  checkcore.Batch // collects and serves a sidecar's cache misses; may be nil
 }
 
@@ -64,9 +67,9 @@ func (r *recordReader) putPerson(p *person) {
 // view that is at least as new as the given one, and its tenant. On a sidecar, the records match
 // that view exactly.
 func (r *recordReader) readPerson(
-	ctx context.Context, view consent.View, tenant *consent.Tenant, subject string,
+	ctx context.Context, view backend.View, tenant *policy.Tenant, subject string,
 	aliases []string, p *person, mode readview.Mode,
-) (consent.View, *consent.Tenant, error) {
+) (backend.View, *policy.Tenant, error) {
 	for {
 		if field, problem := p.SetIDs(tenant.KeepsCase(), subject, aliases); problem != "" {
 			return view, tenant, rpcerror.Invalid(field, "it %s", problem)
@@ -75,7 +78,7 @@ func (r *recordReader) readPerson(
 			return view, tenant, r.readReplica(ctx, view, tenant, p, mode)
 		}
 
-		var exact consent.View
+		var exact backend.View
 		var err error
 		ids, records := p.IDs[:p.N], p.Records[:p.N]
 		switch {
@@ -111,7 +114,7 @@ func (r *recordReader) readPerson(
 // Records are read one at a time, so the reads may race with a write. They form a consistent
 // snapshot if no record is newer than the view. Otherwise they are reread under a newer view.
 func (r *recordReader) readReplica(
-	ctx context.Context, view consent.View, t *consent.Tenant, p *person, mode readview.Mode,
+	ctx context.Context, view backend.View, t *policy.Tenant, p *person, mode readview.Mode,
 ) (err error) {
 	for {
 		for i, id := range p.IDs[:p.N] {
@@ -148,11 +151,11 @@ func (r *recordReader) readReplica(
 // readCachedRecords reads records from a sidecar's cache and returns the view that they correspond
 // to. It returns readview.ErrWouldBlock on a cache miss or if the tenant has changed.
 func readCachedRecords(
-	cache checkcore.Cache, t *consent.Tenant, ids []string, records []consent.Record,
-) (consent.View, error) {
+	cache checkcore.Cache, t *policy.Tenant, ids []string, records []rules.Record,
+) (backend.View, error) {
 	exact, cached := checkcore.HeldAll(cache, t, ids, records)
 	if !cached || exact.Tenants[t.Name] != t {
-		return consent.View{}, readview.ErrWouldBlock
+		return backend.View{}, readview.ErrWouldBlock
 	}
 	return exact, nil
 }
@@ -165,17 +168,17 @@ type recoveringCache struct {
 }
 
 func (c *recoveringCache) Look(
-	ctx context.Context, t *consent.Tenant, subject string,
-) (v consent.View, r consent.Record, err error) {
+	ctx context.Context, t *policy.Tenant, subject string,
+) (v backend.View, r rules.Record, err error) {
 	defer c.tasks.Recover(ctx, &err)
 	return c.CacheState.Look(ctx, t, subject)
 }
 
 // block is a group of subjects whose records are read in one batch.
 type block struct {
-	consent.Block
-	subjects [consent.BlockSize]string // normalized
-	indexes  [consent.BlockSize]int    // each subject's position in its batch or chunk
+	rules.Block
+	subjects [rules.BlockSize]string // normalized
+	indexes  [rules.BlockSize]int    // each subject's position in its batch or chunk
 	used     int
 
 	misses *missList // collects a sidecar's cache misses; nil except for small lists
@@ -205,7 +208,7 @@ func (b *block) add(subject string, index int) {
 
 // readBlock reads the records of a block's subjects. On a sidecar, a cache miss is deferred to
 // b.misses if possible, and otherwise fails with readview.ErrWouldBlock.
-func (r *recordReader) readBlock(ctx context.Context, t *consent.Tenant, b *block) (err error) {
+func (r *recordReader) readBlock(ctx context.Context, t *policy.Tenant, b *block) (err error) {
 	if r.batchState != nil {
 		return r.batchState.Records(ctx, t, b.subjects[:b.used], &b.Block)
 	}

@@ -11,7 +11,9 @@ import (
 	"github.com/anishathalye/porcupine"
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/privacysignal"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -34,7 +36,7 @@ type hookedNode struct {
 	before, after atomic.Pointer[func()]
 }
 
-func (n *hookedNode) Preview(ctx context.Context, w consent.Write) (consent.WriteResult, error) {
+func (n *hookedNode) Preview(ctx context.Context, w backend.Write) (backend.WriteResult, error) {
 	if hook := n.before.Swap(nil); hook != nil {
 		(*hook)()
 	}
@@ -71,13 +73,13 @@ type countingNode struct {
 	writes atomic.Int64
 }
 
-func (n *countingNode) Write(ctx context.Context, w consent.Write) (consent.WriteResult, error) {
+func (n *countingNode) Write(ctx context.Context, w backend.Write) (backend.WriteResult, error) {
 	n.writes.Add(1)
 	return n.Node.Write(ctx, w)
 }
 
 // Preview ignores the deadline, because the server writes a replay if its preview is slow.
-func (n *countingNode) Preview(ctx context.Context, w consent.Write) (consent.WriteResult, error) {
+func (n *countingNode) Preview(ctx context.Context, w backend.Write) (backend.WriteResult, error) {
 	return n.Node.Preview(context.WithoutCancel(ctx), w)
 }
 
@@ -126,7 +128,7 @@ func newGrant(subject, permission string) *consentv1.Event {
 }
 
 func linkOf(subject, other string) *consentv1.Event {
-	link := event(subject, consentv1.EventKind_EVENT_KIND_LINKED)
+	link := eventOf(subject, consentv1.EventKind_EVENT_KIND_LINKED)
 	link.Linked = []string{other}
 	return link
 }
@@ -271,7 +273,7 @@ func (s site) interleavings(t *testing.T) {
 			return []*consentv1.Event{unlinkOf(cookie)}
 		}, false},
 		{"erasure", func(cookie, _ string) []*consentv1.Event {
-			return []*consentv1.Event{event(cookie, consentv1.EventKind_EVENT_KIND_ERASED)}
+			return []*consentv1.Event{eventOf(cookie, consentv1.EventKind_EVENT_KIND_ERASED)}
 		}, false},
 	} {
 		hooks := map[string]*atomic.Pointer[func()]{"before": &node.before, "after": &node.after}
@@ -368,26 +370,26 @@ func (s site) importedOptOutLasts(t *testing.T) {
 func importObjections(t *testing.T, node *cluster.Node, subject string) (undo func()) {
 	t.Helper()
 	number := must[uint64](t)(node.BeginImport(background(t), defaultTenant, 0))
-	write := consent.Write{
-		Tenant: defaultTenant, RequestID: must[consent.RequestID](t)(node.NewRequestID()),
+	write := backend.Write{
+		Tenant: defaultTenant, RequestID: must[backend.RequestID](t)(node.NewRequestID()),
 		Import: true, ImportNumber: number, Rows: []uint64{1, 1},
 	}
-	kinds := []consent.ObjectionKind{consent.ObjectionProfiling, consent.ObjectionUnclear}
+	kinds := []event.ObjectionKind{event.ObjectionProfiling, event.ObjectionUnclear}
 	for _, kind := range kinds {
-		write.Events = append(write.Events, consent.SubjectEvent{
+		write.Events = append(write.Events, event.SubjectEvent{
 			Subject: subject,
-			Event: consent.Event{
-				Kind: consent.Objected, Objection: kind, OccurredAt: consent.TimeOf(time.Now()),
-				Scope:    consent.Scope{Permissions: []string{"ads"}},
-				Evidence: consent.Evidence{Source: privacysignal.SourceGPC},
+			Event: event.Event{
+				Kind: event.Objected, Objection: kind, OccurredAt: consent.TimeOf(time.Now()),
+				Scope:    event.Scope{Permissions: []string{"ads"}},
+				Evidence: event.Evidence{Source: privacysignal.SourceGPC},
 			},
 		})
 	}
-	must[consent.WriteResult](t)(node.Write(background(t), write))
+	must[backend.WriteResult](t)(node.Write(background(t), write))
 
 	return func() {
 		_, _, err := node.UndoImport(background(t), defaultTenant, number, "", 10,
-			func(consent.UndoneSubject) {})
+			func(backend.UndoneSubject) {})
 		if err != nil {
 			t.Error(err)
 		}

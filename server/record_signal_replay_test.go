@@ -81,10 +81,10 @@ func TestReplayedSignals(t *testing.T) {
 	var never time.Time
 	tomorrow := time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, 1)
 	withdrawal := func(subject string) *consentv1.Event {
-		return event(subject, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "ads")
+		return eventOf(subject, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "ads")
 	}
 	erasure := func(subject string, at time.Time) *consentv1.Event {
-		return occurred(event(subject, consentv1.EventKind_EVENT_KIND_ERASED), at)
+		return occurred(eventOf(subject, consentv1.EventKind_EVENT_KIND_ERASED), at)
 	}
 
 	optOuts := map[string]*consentv1.Signals{"refusal": stringOf(refused, tomorrow), "gpc": {Gpc: true}}
@@ -136,7 +136,7 @@ func TestReplayedSignals(t *testing.T) {
 		click := agreedAt.Truncate(24 * time.Hour).Add(9 * time.Hour)
 		b.signal("device", stringOf(agreed, agreedAt), click)
 		b.send(occurred(withdrawal("device"), click.Add(time.Hour)))
-		link := event("dora", consentv1.EventKind_EVENT_KIND_LINKED)
+		link := eventOf("dora", consentv1.EventKind_EVENT_KIND_LINKED)
 		link.Linked = []string{"device"}
 		b.send(link)
 

@@ -6,7 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 )
@@ -25,7 +26,7 @@ func TestGetRecord(t *testing.T) {
 		BirthDate: text("1990-02-03"), Country: text("DE"),
 		Relationship: consentv1.Relationship_RELATIONSHIP_CUSTOMER,
 	})
-	objected := event(anna, consentv1.EventKind_EVENT_KIND_OBJECTED)
+	objected := eventOf(anna, consentv1.EventKind_EVENT_KIND_OBJECTED)
 	objected.Scope, objected.Objection =
 		&consentv1.Scope{Purposes: []string{"newsletter"}},
 		consentv1.ObjectionKind_OBJECTION_KIND_PROCESSING
@@ -54,11 +55,11 @@ func TestGetRecord(t *testing.T) {
 // number's own record must be kept.
 func TestGetRecordOfLinkedSubject(t *testing.T) {
 	r := newRig(t)
-	linked := event("1001", consentv1.EventKind_EVENT_KIND_LINKED)
+	linked := eventOf("1001", consentv1.EventKind_EVENT_KIND_LINKED)
 	linked.Scope, linked.Linked = nil, []string{anna}
-	withdrawn := event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "newsletter/phone")
+	withdrawn := eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "newsletter/phone")
 	r.write(t, grant("1001", "recommendations/web"), linked)
-	r.write(t, event(anna, consentv1.EventKind_EVENT_KIND_ERASED), withdrawn)
+	r.write(t, eventOf(anna, consentv1.EventKind_EVENT_KIND_ERASED), withdrawn)
 
 	record := must[*consentv1.GetRecordResponse](t)(r.records.GetRecord(background(t),
 		&consentv1.GetRecordRequest{Subject: "1001"})).GetRecord()
@@ -90,7 +91,7 @@ func TestObjectionKindsInRecord(t *testing.T) {
 	var want []consentv1.ObjectionKind
 	for number := range consentv1.ObjectionKind_name {
 		if kind := consentv1.ObjectionKind(number); kind != 0 {
-			objected := event(anna, consentv1.EventKind_EVENT_KIND_OBJECTED)
+			objected := eventOf(anna, consentv1.EventKind_EVENT_KIND_OBJECTED)
 			objected.Objection = kind
 			r.write(t, objected)
 			want = append(want, kind)
@@ -116,7 +117,7 @@ func TestEachEvent(t *testing.T) {
 	r.memory.use(t, anna, "recommendations/web", 2*convert.MaxPageSize+1)
 	var got []uint32
 	err := r.server.shared.histories.eachEvent(t.Context(), r.memory.tenants[defaultTenant], anna,
-		consent.HistoryPage{}, func(e *consent.RecordedEvent) { got = append(got, e.Ordinal) })
+		backend.HistoryPage{}, func(e *backend.RecordedEvent) { got = append(got, e.Ordinal) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,7 +134,7 @@ func TestEachEvent(t *testing.T) {
 func TestListEvents(t *testing.T) {
 	r := newRig(t)
 	for i := range 5 {
-		e := event(anna, consentv1.EventKind_EVENT_KIND_REQUESTED, "recommendations/web")
+		e := eventOf(anna, consentv1.EventKind_EVENT_KIND_REQUESTED, "recommendations/web")
 		e.OccurredAt = ago(time.Duration(10-i) * time.Minute)
 		e.Evidence = &consentv1.Evidence{Source: fmt.Sprint(i)}
 		r.write(t, e)
@@ -173,7 +174,7 @@ func TestListEvents(t *testing.T) {
 func TestHistoryNamesCallers(t *testing.T) {
 	r := newRig(t, withCallers(t))
 	request := &consentv1.WriteEventsRequest{Events: []*consentv1.Event{
-		event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "recommendations/web"),
+		eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "recommendations/web"),
 	}}
 	must[*consentv1.WriteEventsResponse](t)(
 		r.records.WriteEvents(as(background(t), "record"), request))
@@ -200,8 +201,8 @@ func TestMaxPageSize(t *testing.T) {
 // includes the subject's pseudonym.
 func TestHistoryCountsLinkedIDs(t *testing.T) {
 	for linked, want := range map[int]uint32{0: 0, 2: 1, 8: 7} {
-		e := &consent.RecordedEvent{
-			Event: consent.Event{Kind: consent.Linked, Linked: make([]consent.Pseudonym, linked)},
+		e := &backend.RecordedEvent{
+			Event: event.Event{Kind: event.Linked, Linked: make([]event.Pseudonym, linked)},
 		}
 		if got := new(pageRetractions).protoRecordedEvent(e, 1).GetLinkedIds(); got != want {
 			t.Errorf("LinkedIds = %d for %d pseudonyms, want %d", got, linked, want)
@@ -211,11 +212,11 @@ func TestHistoryCountsLinkedIDs(t *testing.T) {
 
 // TestLinkName checks that each set of linked ids gets a stable, distinct name.
 func TestLinkName(t *testing.T) {
-	nameOf := func(ids ...consent.Pseudonym) string {
-		e := &consent.RecordedEvent{Event: consent.Event{Kind: consent.Linked, Linked: ids}}
+	nameOf := func(ids ...event.Pseudonym) string {
+		e := &backend.RecordedEvent{Event: event.Event{Kind: event.Linked, Linked: ids}}
 		return new(pageRetractions).protoRecordedEvent(e, 1).GetLink()
 	}
-	a, b, c := consent.Pseudonym{1, 2}, consent.Pseudonym{1, 3}, consent.Pseudonym{2, 2}
+	a, b, c := event.Pseudonym{1, 2}, event.Pseudonym{1, 3}, event.Pseudonym{2, 2}
 	if again := nameOf(a, b); again == "" || again != nameOf(a, b) {
 		t.Errorf("link names for the same ids = %q and %q, want them equal and non-empty",
 			again, nameOf(a, b))

@@ -254,7 +254,7 @@ func writesAreRead(t *testing.T, all []*replica) {
 				t.Errorf("after a grant on %s, Check() on %s = %v, want ALLOW", r.id, other.id, got)
 			}
 		}
-		r.write(t, event(subject, consentv1.EventKind_EVENT_KIND_WITHDRAWN, permission))
+		r.write(t, eventOf(subject, consentv1.EventKind_EVENT_KIND_WITHDRAWN, permission))
 		for _, other := range all {
 			if got := other.decides(t, subject, permission, fullyConsistent); got != deny {
 				t.Errorf("after a withdrawal on %s, Check() on %s = %v, want DENY",
@@ -281,13 +281,13 @@ func writesAreRead(t *testing.T, all []*replica) {
 
 func repeatsWriteOnce(t *testing.T, all []*replica) {
 	t.Helper()
-	first := all[1].write(t, event("repeated", consentv1.EventKind_EVENT_KIND_ERASED))
+	first := all[1].write(t, eventOf("repeated", consentv1.EventKind_EVENT_KIND_ERASED))
 	for _, r := range all {
 		again := must[*consentv1.WriteEventsResponse](t)(r.records.WriteEvents(
 			background(t), &consentv1.WriteEventsRequest{
 				RequestId: first.GetRequestId(),
 				Events: []*consentv1.Event{
-					event("repeated", consentv1.EventKind_EVENT_KIND_ERASED),
+					eventOf("repeated", consentv1.EventKind_EVENT_KIND_ERASED),
 				},
 			}))
 		if again.GetRevision() != first.GetRevision() {
@@ -342,7 +342,7 @@ func leadershipTransfers(t *testing.T, leader *replica, followers []*replica) {
 		t.Errorf("TransferLeadership() leader = %s, want %s", reply.GetLeader(), to)
 	}
 	for _, r := range append(followers, leader) {
-		r.write(t, event("after", consentv1.EventKind_EVENT_KIND_ERASED))
+		r.write(t, eventOf("after", consentv1.EventKind_EVENT_KIND_ERASED))
 	}
 }
 
@@ -543,7 +543,7 @@ func writeOn(t *testing.T, replicas []*replica, all *writeLog, stop chan struct{
 		var subjects []string
 		for range 1 + random.IntN(3) {
 			subject := fmt.Sprint("watched-", random.IntN(watchedSubjects))
-			events = append(events, event(subject, consentv1.EventKind_EVENT_KIND_WITHDRAWN))
+			events = append(events, eventOf(subject, consentv1.EventKind_EVENT_KIND_WITHDRAWN))
 			subjects = append(subjects, subject)
 		}
 		reply, err := r.records.WriteEvents(background(t), &consentv1.WriteEventsRequest{

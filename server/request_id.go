@@ -6,13 +6,15 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/google/uuid"
 )
 
 // areIdempotent reports whether a write of the given events may be executed twice.
-func areIdempotent(events []consent.SubjectEvent) bool {
-	return !slices.ContainsFunc(events, func(e consent.SubjectEvent) bool {
+func areIdempotent(events []event.SubjectEvent) bool {
+	return !slices.ContainsFunc(events, func(e event.SubjectEvent) bool {
 		return !e.Event.IsSafeToRepeat()
 	})
 }
@@ -21,7 +23,7 @@ func areIdempotent(events []consent.SubjectEvent) bool {
 // must be a UUIDv7.
 func (c *sharedState) requestID(
 	ctx context.Context, text string, anyUUID bool,
-) (consent.RequestID, error) {
+) (backend.RequestID, error) {
 	if text == "" {
 		return c.newRequestID(ctx)
 	}
@@ -29,24 +31,24 @@ func (c *sharedState) requestID(
 	id, err := uuid.Parse(text)
 	switch {
 	case err != nil || id == uuid.Nil:
-		return consent.RequestID{}, rpcerror.Invalid("request_id",
+		return backend.RequestID{}, rpcerror.Invalid("request_id",
 			"invalid UUID: generate one per request and reuse it for retries, or omit it")
-	case !anyUUID && !consent.RequestID(id).HasTime():
-		return consent.RequestID{}, rpcerror.Invalid("request_id",
+	case !anyUUID && !backend.RequestID(id).HasTime():
+		return backend.RequestID{}, rpcerror.Invalid("request_id",
 			"this call requires a UUID of version 7: create one with uuid.NewV7() in Go, "+
 				"uuid.uuid7() in Python 3.14 or v7() of JavaScript's uuid, or omit it")
 	}
-	return consent.RequestID(id), nil
+	return backend.RequestID(id), nil
 }
 
 // newRequestID returns a UUIDv7. It uses cluster time if a view is available, because the local
 // clock may be wrong.
-func (c *sharedState) newRequestID(ctx context.Context) (consent.RequestID, error) {
+func (c *sharedState) newRequestID(ctx context.Context) (backend.RequestID, error) {
 	id, err := uuid.NewV7()
 	if view, viewErr := c.State.View(ctx, consent.Consistency{}); viewErr == nil {
 		// Overwrite the 48-bit millisecond timestamp, preserving the next two bytes.
 		now := uint64(c.views.ClusterTime(view))
 		binary.BigEndian.PutUint64(id[:], now<<16|uint64(id[6])<<8|uint64(id[7]))
 	}
-	return consent.RequestID(id), err
+	return backend.RequestID(id), err
 }

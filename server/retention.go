@@ -3,9 +3,10 @@ package server
 import (
 	"context"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/impact"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
@@ -36,13 +37,13 @@ func (s *clusterService) PurgeTenant(
 // policyChecker is optionally implemented by Policies, as cluster.Node does. It checks whether a
 // new policy is still safe, given the expired records that were already deleted.
 type policyChecker interface {
-	CheckPolicy(tenant string, policy *consent.Policy, document []byte) error
+	CheckPolicy(tenant string, pol *policy.Policy, document []byte) error
 }
 
 // checkRetention returns an error if the state machine's retention check would reject the policy.
-func (s *policyService) checkRetention(put consent.PolicyPut, policy *consent.Policy) error {
+func (s *policyService) checkRetention(put backend.PolicyPut, pol *policy.Policy) error {
 	if checker, ok := s.Policies.(policyChecker); ok {
-		return checker.CheckPolicy(put.Tenant, policy, put.Document)
+		return checker.CheckPolicy(put.Tenant, pol, put.Document)
 	}
 	return nil
 }

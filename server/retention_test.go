@@ -8,6 +8,7 @@ import (
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -91,7 +92,7 @@ func stringsNeedNoTime(t *testing.T, r *replica) {
 // purged. The cache must still catch up, because it also serves other tenants.
 func watchResumesAcrossPurge(t *testing.T, r *replica) {
 	t.Helper()
-	position := must[consent.View](t)(r.node.View(background(t), consent.Consistency{Full: true}))
+	position := must[backend.View](t)(r.node.View(background(t), consent.Consistency{Full: true}))
 	must[*consentv1.PutPolicyResponse](t)(r.policies.PutPolicy(background(t),
 		&consentv1.PutPolicyRequest{Tenant: "gone", Document: testPolicy}))
 	must[*consentv1.PurgeTenantResponse](t)(r.cluster.PurgeTenant(background(t),

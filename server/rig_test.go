@@ -297,7 +297,7 @@ func grant(subject, permission string, change ...func(*consentv1.Event)) *consen
 	return e
 }
 
-func event(subject string, kind consentv1.EventKind, permissions ...string) *consentv1.Event {
+func eventOf(subject string, kind consentv1.EventKind, permissions ...string) *consentv1.Event {
 	return &consentv1.Event{
 		Subject: subject, Kind: kind, Scope: &consentv1.Scope{Permissions: permissions},
 	}

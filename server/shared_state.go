@@ -6,7 +6,10 @@ import (
 	"sync"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/checkcount"
@@ -132,8 +135,8 @@ func (c *sharedState) needsReplica(err error, unknownFields bool) bool {
 
 // ownRecord calls LinkedRecords.OwnRecord, or returns ErrUnimplemented if the backend lacks it.
 func (c *sharedState) ownRecord(
-	ctx context.Context, t *consent.Tenant, subject string,
-) (own, served consent.Record, err error) {
+	ctx context.Context, t *policy.Tenant, subject string,
+) (own, served rules.Record, err error) {
 	linked, ok := c.Records.(LinkedRecords)
 	if !ok {
 		return nil, nil, rpcerror.ErrUnimplemented
@@ -143,8 +146,8 @@ func (c *sharedState) ownRecord(
 
 // logReads records reads of the subjects' records in the audit log. If it fails, the call must not
 // return the data.
-func (c *sharedState) logReads(ctx context.Context, t *consent.Tenant, subjects ...string) error {
-	caller := consent.CallerOf(ctx)
+func (c *sharedState) logReads(ctx context.Context, t *policy.Tenant, subjects ...string) error {
+	caller := backend.CallerOf(ctx)
 	pseudonyms, ok := c.Records.(Pseudonyms)
 	if caller == "" || !ok {
 		return nil // audit lines need an authenticated caller and a pseudonym

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/internal/test/logtest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/auth"
@@ -91,7 +93,7 @@ func TestBatchIsNotSplit(t *testing.T) {
 		{"all cached", []string{"held 1", "held 2"}, false},
 		{"one isn't", []string{"held 1", "other", "held 2"}, true},
 		{"an id that can't be used",
-			[]string{"held 1", strings.Repeat("x", consent.MaxSubjectBytes+1)}, false},
+			[]string{"held 1", strings.Repeat("x", subjectid.MaxBytes+1)}, false},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -297,7 +299,7 @@ type slowState struct {
 	takes time.Duration
 }
 
-func (s *slowState) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
+func (s *slowState) View(ctx context.Context, c consent.Consistency) (backend.View, error) {
 	if c.AtLeast.Index > 0 {
 		takes := s.takes
 		if c.AtLeast.Index > 10 {
@@ -306,7 +308,7 @@ func (s *slowState) View(ctx context.Context, c consent.Consistency) (consent.Vi
 		select {
 		case <-time.After(takes):
 		case <-ctx.Done():
-			return consent.View{}, ctx.Err()
+			return backend.View{}, ctx.Err()
 		}
 	}
 	return s.State.View(context.Background(), consent.Consistency{})

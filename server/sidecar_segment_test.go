@@ -27,7 +27,7 @@ func TestSegmentSurvivesLostConnection(t *testing.T) {
 	const chunks, cutAt = 12, 3
 	const chunkIDs = checkcore.MaxListIDs + 1
 	r := newRig(t)
-	r.write(t, event("bob", consentv1.EventKind_EVENT_KIND_WITHDRAWN))
+	r.write(t, eventOf("bob", consentv1.EventKind_EVENT_KIND_WITHDRAWN))
 
 	replica := must[*Server](t)(New(Options{State: r.memory}))
 	listener := &cuttingListener{Listener: must[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0"))}

@@ -7,6 +7,9 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // sidecarTest is the name of the test whose subtests run through a sidecar.
@@ -28,22 +31,22 @@ type memoryCache struct {
 }
 
 func (n *memoryCache) Look(
-	ctx context.Context, t *consent.Tenant, subject string,
-) (consent.View, consent.Record, error) {
+	ctx context.Context, t *policy.Tenant, subject string,
+) (backend.View, rules.Record, error) {
 	if n.beforeFetch != nil && !n.isCached(subject) {
 		n.beforeFetch()
 	}
 	record, err := n.Record(ctx, t, subject, nil)
 	if err != nil {
-		return consent.View{}, nil, err
+		return backend.View{}, nil, err
 	}
 	view, err := n.View(ctx, consent.Consistency{})
 	return view, record, err
 }
 
-func (n *memoryCache) Foresee(*consent.Tenant, []string) {}
+func (n *memoryCache) Foresee(*policy.Tenant, []string) {}
 
-func (n *memoryCache) Held(t *consent.Tenant, subject string) (consent.View, consent.Record, bool) {
+func (n *memoryCache) Held(t *policy.Tenant, subject string) (backend.View, rules.Record, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	held := n.seen[subject]
@@ -55,11 +58,11 @@ func (n *memoryCache) Held(t *consent.Tenant, subject string) (consent.View, con
 	}
 	n.seen[subject] = true
 	if !held {
-		return consent.View{}, nil, false
+		return backend.View{}, nil, false
 	}
 	record, err := n.Record(context.Background(), t, subject, nil)
 	if err != nil {
-		return consent.View{}, nil, false
+		return backend.View{}, nil, false
 	}
 	view, err := n.View(context.Background(), consent.Consistency{})
 	return view, record, err == nil

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/version"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -19,7 +21,7 @@ func (r *rig) watchMany(t *testing.T) []*watchClient {
 	t.Helper()
 	streams := make([]*watchClient, manyStreams)
 	for i := range streams {
-		streams[i] = r.watchFrom(t, &consentv1.WatchStart{Rules: uint32(consent.NewestRules)})
+		streams[i] = r.watchFrom(t, &consentv1.WatchStart{Rules: uint32(version.NewestRules)})
 		streams[i].reset(t, consentv1.WatchResetReason_WATCH_RESET_REASON_START)
 		streams[i].caughtUp(t)
 	}
@@ -151,7 +153,7 @@ type writingFills struct {
 
 func (w writingFills) Fill(
 	ctx context.Context, tenant, subject string, atLeast consent.Revision,
-) (consent.FillResult, error) {
+) (backend.FillResult, error) {
 	w.write()
 	return w.Watching.Fill(ctx, tenant, subject, atLeast)
 }

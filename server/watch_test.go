@@ -10,6 +10,8 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/clocktest"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/version"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
 )
@@ -114,12 +116,12 @@ func TestWatchAcrossARestore(t *testing.T) {
 // hookedChanges calls a function between reading the changes and returning them.
 type hookedChanges struct {
 	*memoryBackend
-	then func(*consent.Changes)
+	then func(*backend.Changes)
 }
 
 func (w *hookedChanges) Changes(
-	after consent.Revision, most int, space []consent.ChangedSubject,
-) (consent.Changes, error) {
+	after consent.Revision, most int, space []backend.ChangedSubject,
+) (backend.Changes, error) {
 	changes, err := w.memoryBackend.Changes(after, most, space)
 	w.then(&changes)
 	return changes, err
@@ -131,7 +133,7 @@ func (w *hookedChanges) Changes(
 func TestRestoreDuringChanges(t *testing.T) {
 	r := newRig(t, func(o *Options) {
 		memory := o.Watching.(*memoryBackend)
-		o.Watching = &hookedChanges{memory, func(changes *consent.Changes) {
+		o.Watching = &hookedChanges{memory, func(changes *backend.Changes) {
 			if len(changes.Subjects) > 0 {
 				memory.locked(func() {
 					memory.epoch++
@@ -158,8 +160,8 @@ func TestRestoreDuringChanges(t *testing.T) {
 func TestPolicyIsNeverNewerThanTheRecords(t *testing.T) {
 	const versions = 4
 	r := newRig(t)
-	document := func(version int64) string {
-		return testPolicy + strings.Repeat("#", int(version)-1)
+	document := func(number int64) string {
+		return testPolicy + strings.Repeat("#", int(number)-1)
 	}
 	newest := int64(1)
 	r.memory.failWith(func(call string) error {
@@ -167,21 +169,21 @@ func TestPolicyIsNeverNewerThanTheRecords(t *testing.T) {
 			return nil
 		}
 		newest++
-		_, _, err := r.memory.PutPolicy(context.Background(), consent.PolicyPut{
+		_, _, err := r.memory.PutPolicy(context.Background(), backend.PolicyPut{
 			Tenant: defaultTenant, Document: []byte(document(newest)),
 		})
 		return err
 	})
-	w := r.watchFrom(t, &consentv1.WatchStart{Rules: uint32(consent.NewestRules)})
+	w := r.watchFrom(t, &consentv1.WatchStart{Rules: uint32(version.NewestRules)})
 	told := w.reset(t, consentv1.WatchResetReason_WATCH_RESET_REASON_START).GetTenants()
 	w.caughtUp(t)
-	for version := int64(1); ; version++ {
-		if len(told) != 1 || told[0].GetPolicyVersion() != version ||
-			string(told[0].GetPolicyDocument()) != document(version) {
+	for number := int64(1); ; number++ {
+		if len(told) != 1 || told[0].GetPolicyVersion() != number ||
+			string(told[0].GetPolicyDocument()) != document(number) {
 			t.Fatalf("tenants = %v, want one tenant with policy version %d and its document",
-				told, version)
+				told, number)
 		}
-		if version == versions {
+		if number == versions {
 			return
 		}
 		told = w.changes(t).GetTenants()
@@ -241,7 +243,7 @@ type writingState struct {
 	write func()
 }
 
-func (s *writingState) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
+func (s *writingState) View(ctx context.Context, c consent.Consistency) (backend.View, error) {
 	if ctx.Done() != nil {
 		s.write()
 	}
@@ -311,12 +313,12 @@ type unprovenState struct {
 	proven chan struct{}
 }
 
-func (s *unprovenState) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
+func (s *unprovenState) View(ctx context.Context, c consent.Consistency) (backend.View, error) {
 	if c.Full {
 		select {
 		case <-s.proven:
 		case <-ctx.Done():
-			return consent.View{}, ctx.Err()
+			return backend.View{}, ctx.Err()
 		}
 	}
 	return s.memoryBackend.View(ctx, c)

@@ -6,7 +6,10 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answerdiff"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/impact"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -16,7 +19,7 @@ const maxCompared = 10_000
 // compare returns the decisions before and after a pending write. It returns nil on failure,
 // because a comparison must never prevent the write.
 func (s *recordService) compare(
-	ctx context.Context, target *writeTenant, write consent.Write, r *consentv1.WriteEventsRequest,
+	ctx context.Context, target *writeTenant, write backend.Write, r *consentv1.WriteEventsRequest,
 ) *consentv1.Comparison {
 	ctx, cancel := withSpareTime(ctx)
 	defer cancel()
@@ -38,18 +41,18 @@ func (s *recordService) compare(
 		return nil
 	}
 
-	var policy *consent.Policy
+	var pol *policy.Policy
 	if target.tenant != nil {
-		policy = target.tenant.Policy
+		pol = target.tenant.Policy
 	}
-	return protoComparison(&preview, policy, spellings)
+	return protoComparison(&preview, pol, spellings)
 }
 
 // comparedIDs returns the normalized ids from r.Compared. It also maps every normalized id in the
 // request back to the string that the caller sent. ok is false if any id would be invalid in a
 // check.
 func comparedIDs(
-	r *consentv1.WriteEventsRequest, tenant *consent.Tenant,
+	r *consentv1.WriteEventsRequest, tenant *policy.Tenant,
 ) (further []string, spellings map[string]string, ok bool) {
 	furtherCount := min(len(r.GetCompared()), maxReported)
 	ids := slices.Clone(r.GetCompared()[:furtherCount])
@@ -76,17 +79,17 @@ func comparedIDs(
 // protoComparison returns the answers before and after a previewed write, or nil if there are more
 // than maxCompared. The policy may be nil.
 func protoComparison(
-	preview *consent.WriteResult, policy *consent.Policy, spellings map[string]string,
+	preview *backend.WriteResult, pol *policy.Policy, spellings map[string]string,
 ) *consentv1.Comparison {
 	response := &consentv1.Comparison{AllChecksCompared: true}
-	compared := impact.New(policy, policy)
+	compared := impact.New(pol, pol)
 	total := 0
 	for _, change := range preview.Records {
-		compared.Add(change.Before, change.After, consent.Question{}, preview.Stamp)
+		compared.Add(change.Before, change.After, rules.Question{}, preview.Stamp)
 
 		// Subject is empty for linked ids that aren't in the request. List those only if a decision
 		// changes.
-		answers := comparedAnswers(change, policy, preview.Stamp)
+		answers := comparedAnswers(change, pol, preview.Stamp)
 		if change.Subject != "" || len(answers) > 0 {
 			response.Subjects = append(response.Subjects, &consentv1.ComparedSubject{
 				Subject: spellings[change.Subject],
@@ -112,22 +115,22 @@ func protoComparison(
 // comparedAnswers returns a record's answers before and after a write. It covers all permissions
 // for an id in the request, and only the changed ones for a linked id.
 func comparedAnswers(
-	change consent.RecordChange, policy *consent.Policy, now consent.Time,
+	change backend.RecordChange, pol *policy.Policy, now consent.Time,
 ) (list []*consentv1.ComparedAnswer) {
-	if policy == nil {
+	if pol == nil {
 		return nil
 	}
 
-	usual := consent.Question{}
+	usual := rules.Question{}
 	widest := impact.MostPermissive()
-	for i := range policy.Permissions {
-		p := &policy.Permissions[i]
+	for i := range pol.Permissions {
+		p := &pol.Permissions[i]
 		answer := &consentv1.ComparedAnswer{
 			Permission:   p.Name,
-			Before:       protoAnswer(consent.Decide(p, change.Before, usual, now)),
-			After:        protoAnswer(consent.Decide(p, change.After, usual, now)),
-			WidestBefore: protoAnswer(consent.Decide(p, change.Before, widest, now)),
-			WidestAfter:  protoAnswer(consent.Decide(p, change.After, widest, now)),
+			Before:       protoAnswer(rules.Decide(p, change.Before, usual, now)),
+			After:        protoAnswer(rules.Decide(p, change.After, usual, now)),
+			WidestBefore: protoAnswer(rules.Decide(p, change.Before, widest, now)),
+			WidestAfter:  protoAnswer(rules.Decide(p, change.After, widest, now)),
 
 			NeedsConfirmation: p.DoubleOptIn,
 		}
@@ -147,7 +150,7 @@ func comparedAnswers(
 // otherChecks returns the checks that allow before or after a write, except for those with the same
 // decisions as the default or the widest check in listed.
 func otherChecks(
-	listed *consentv1.ComparedAnswer, p *consent.Permission, change consent.RecordChange,
+	listed *consentv1.ComparedAnswer, p *policy.Permission, change backend.RecordChange,
 	now consent.Time,
 ) (checks []*consentv1.ComparedCheck) {
 	type decisions struct{ before, after bool }
@@ -158,12 +161,12 @@ func otherChecks(
 	}
 
 	for _, q := range impact.Questions() {
-		if q == (consent.Question{}) || q == impact.MostPermissive() {
+		if q == (rules.Question{}) || q == impact.MostPermissive() {
 			continue
 		}
 
-		before := consent.Decide(p, change.Before, q, now)
-		after := consent.Decide(p, change.After, q, now)
+		before := rules.Decide(p, change.Before, q, now)
+		after := rules.Decide(p, change.After, q, now)
 		if !slices.Contains(omitted, decisions{before.Allowed, after.Allowed}) {
 			checks = append(checks, &consentv1.ComparedCheck{
 				SubjectType:  consentv1.SubjectType(q.SubjectType),

@@ -15,7 +15,7 @@ func TestWriteComparison(t *testing.T) {
 	r := newRig(t)
 	r.write(t, grant(anna, "recommendations/web"))
 	withdrawal := func(subject string) *consentv1.Event {
-		e := event(subject, consentv1.EventKind_EVENT_KIND_WITHDRAWN)
+		e := eventOf(subject, consentv1.EventKind_EVENT_KIND_WITHDRAWN)
 		e.Scope = &consentv1.Scope{Permissions: []string{"recommendations/web"}}
 		e.OccurredAt = ago(30 * time.Minute) // between the two consents
 		return e

@@ -4,21 +4,22 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
 // isUnclearConfirmation reports whether e is a double opt-in confirmation with neither its own
 // timestamp nor a reference. Such an event may be a replay of an older confirmation.
-func isUnclearConfirmation(e *consent.Event) bool {
-	if e.Kind != consent.Confirmed || e.Evidence.Reference != "" {
+func isUnclearConfirmation(e *event.Event) bool {
+	if e.Kind != event.Confirmed || e.Evidence.Reference != "" {
 		return false
 	}
 	return e.OccurredAt == 0 || e.Undated || e.Stamped
 }
 
 // unclearConfirmations returns the indexes of up to maxReported unclear confirmations.
-func unclearConfirmations(events []consent.SubjectEvent) (indexes []uint32) {
+func unclearConfirmations(events []event.SubjectEvent) (indexes []uint32) {
 	for i := range events {
 		if isUnclearConfirmation(&events[i].Event) && len(indexes) < maxReported {
 			indexes = append(indexes, uint32(i))
@@ -34,16 +35,16 @@ func unclearConfirmations(events []consent.SubjectEvent) (indexes []uint32) {
 //
 // This check may miss a case if the local state lags. The state machine then ignores the
 // confirmation.
-func (t *writeTenant) checkConfirmations(ctx context.Context, events []consent.SubjectEvent) error {
-	buf := new(consent.Buffer)
+func (t *writeTenant) checkConfirmations(ctx context.Context, events []event.SubjectEvent) error {
+	buf := new(rules.Buffer)
 	var bad rpcerror.InvalidError
 	for i := range events {
-		event := &events[i].Event
-		if !isUnclearConfirmation(event) {
+		ev := &events[i].Event
+		if !isUnclearConfirmation(ev) {
 			continue
 		}
 
-		for _, name := range event.Scope.Permissions {
+		for _, name := range ev.Scope.Permissions {
 			if p := t.tenant.Policy.Permission(name); p == nil || !p.ConfirmByReference {
 				continue
 			}

@@ -59,7 +59,7 @@ func TestEmptyScope(t *testing.T) {
 // an empty scope.
 func TestEmptyScopeElsewhere(t *testing.T) {
 	r := newRig(t)
-	lifted := event(anna, consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED)
+	lifted := eventOf(anna, consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED)
 	lifted.OccurredAt = ago(time.Hour)
 	_, err := r.permissions.Explain(background(t), &consentv1.ExplainRequest{
 		Subject: anna, Suppose: []*consentv1.Event{lifted},
@@ -88,7 +88,7 @@ func TestDenialWithImpossibleTime(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t)
 			r.write(t, grant(anna, web))
-			withdrawn := event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, web)
+			withdrawn := eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, web)
 			withdrawn.OccurredAt = at
 			supposed := must[*consentv1.ExplainResponse](t)(r.permissions.Explain(
 				background(t), &consentv1.ExplainRequest{
@@ -134,7 +134,7 @@ func TestConfirmationsFitTheChannel(t *testing.T) {
 				direct_marketing: true, double_opt_in: true, channels: {email: {}, phone: {}}}}`)
 			confirmation := func(subject string) *consentv1.Event {
 				r.write(t, grant(subject, email), grant(subject, phone))
-				e := event(subject, consentv1.EventKind_EVENT_KIND_CONFIRMED,
+				e := eventOf(subject, consentv1.EventKind_EVENT_KIND_CONFIRMED,
 					slices.Concat(tt.others, tt.confirmed)...)
 				e.OccurredAt, e.Evidence = ago(time.Minute), &consentv1.Evidence{Method: tt.method}
 				return e

@@ -8,7 +8,9 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/blocking"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // If the cluster rejects a write because its memory or disk is nearly full, the server still
@@ -25,14 +27,14 @@ import (
 
 // eventWriter commits a write atomically.
 type eventWriter interface {
-	Write(ctx context.Context, w consent.Write) (consent.WriteResult, error)
+	Write(ctx context.Context, w backend.Write) (backend.WriteResult, error)
 }
 
 // writeKeepingOptOuts commits all events or none, except that it may commit only the blocking ones
 // if it returns consent.ErrStorageFull. The error then says whether it did.
 func writeKeepingOptOuts(
-	ctx context.Context, records eventWriter, w consent.Write,
-) (consent.WriteResult, error) {
+	ctx context.Context, records eventWriter, w backend.Write,
+) (backend.WriteResult, error) {
 	result, err := records.Write(ctx, w)
 	isFull := errors.Is(err, consent.ErrStorageFull)
 	if !isFull && !errors.Is(err, consent.ErrRequestReused) {
@@ -81,8 +83,8 @@ func partialWriteError(rejection, partialErr error) error {
 
 // completeWrite writes the remainder of w. first is the result of writing its blocking events.
 func completeWrite(
-	ctx context.Context, records eventWriter, w consent.Write, first consent.WriteResult,
-) (consent.WriteResult, error) {
+	ctx context.Context, records eventWriter, w backend.Write, first backend.WriteResult,
+) (backend.WriteResult, error) {
 	remainder, positions := remainderOf(w, first.Stamp)
 	second, err := records.Write(ctx, remainder)
 	if errors.Is(err, consent.ErrStorageFull) {
@@ -92,7 +94,7 @@ func completeWrite(
 		return second, err
 	}
 
-	effects := make([]consent.Effect, len(w.Events))
+	effects := make([]event.Effect, len(w.Events))
 	for i, position := range positions {
 		effects[position] = second.Effects[i]
 	}
@@ -104,29 +106,29 @@ func completeWrite(
 		if _, found := blocking.Part(w.Events[i].Event); !found {
 			continue
 		}
-		if effects[i] == 0 || partEffects[0] == consent.Applied {
+		if effects[i] == 0 || partEffects[0] == event.Applied {
 			effects[i] = partEffects[0]
 		}
 		partEffects = partEffects[1:]
 	}
-	return consent.WriteResult{Revision: second.Revision, Stamp: first.Stamp, Effects: effects}, nil
+	return backend.WriteResult{Revision: second.Revision, Stamp: first.Stamp, Effects: effects}, nil
 }
 
 // remainderOf returns the write that completes w, and the index in w of each remaining event. stamp
 // is the time at which the blocking events were written.
-func remainderOf(w consent.Write, stamp consent.Time) (remainder consent.Write, positions []int) {
+func remainderOf(w backend.Write, stamp consent.Time) (remainder backend.Write, positions []int) {
 	// Stamp events that lack a timestamp with the first attempt's time, as an unsplit write would.
 	// Using the retry's time would let a consent override the opt-outs in its own request, and any
 	// recorded since.
 	events := slices.Clone(w.Events)
 	var isAnyAhead bool
 	for i := range events {
-		switch event := &events[i].Event; {
-		case blocking.IsWhole(event):
-		case event.OccurredAt == 0, event.Stamped && event.OccurredAt > stamp:
-			event.OccurredAt = stamp
-			event.Stamped = true
-		case event.OccurredAt > stamp:
+		switch ev := &events[i].Event; {
+		case blocking.IsWhole(ev):
+		case ev.OccurredAt == 0, ev.Stamped && ev.OccurredAt > stamp:
+			ev.OccurredAt = stamp
+			ev.Stamped = true
+		case ev.OccurredAt > stamp:
 			isAnyAhead = true
 		}
 	}
@@ -153,7 +155,7 @@ func remainderOf(w consent.Write, stamp consent.Time) (remainder consent.Write, 
 
 // remainderID derives the request id for the write that completes a partial write. It keeps the
 // first nine bytes of the caller's UUID, which hold the timestamp, version and variant.
-func remainderID(id consent.RequestID) consent.RequestID {
+func remainderID(id backend.RequestID) backend.RequestID {
 	sum := sha256.Sum256(id[:])
 	copy(id[9:], sum[:])
 	return id

@@ -9,13 +9,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
-
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/blocking"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
+	"github.com/google/uuid"
 )
 
 // fullReplica is a real replica that can simulate full storage.
@@ -25,9 +27,9 @@ type fullReplica struct {
 	isExhausted bool // rejects all writes
 }
 
-func (r *fullReplica) Write(ctx context.Context, w consent.Write) (consent.WriteResult, error) {
+func (r *fullReplica) Write(ctx context.Context, w backend.Write) (backend.WriteResult, error) {
 	if r.isExhausted || r.isFull && !blocking.AreWhole(w.Events) {
-		return consent.WriteResult{}, consent.ErrStorageFull
+		return backend.WriteResult{}, consent.ErrStorageFull
 	}
 	return r.Node.Write(ctx, w)
 }
@@ -41,7 +43,7 @@ func newFullReplica(t *testing.T) *fullReplica {
 	t.Cleanup(func() { node.Close() })
 	testwait.For(t, "the replica to be ready", func() bool { return node.Ready() == nil })
 
-	if _, _, err := node.PutPolicy(t.Context(), consent.PolicyPut{
+	if _, _, err := node.PutPolicy(t.Context(), backend.PolicyPut{
 		Tenant: "default", RequestID: newWriteID(),
 		Document: []byte("purposes: {ads: {bases: [consent]}, stats: {bases: [consent]}}"),
 	}); err != nil {
@@ -50,14 +52,14 @@ func newFullReplica(t *testing.T) *fullReplica {
 	return &fullReplica{Node: node}
 }
 
-func newWriteID() consent.RequestID { return consent.RequestID(uuid.Must(uuid.NewV7())) }
+func newWriteID() backend.RequestID { return backend.RequestID(uuid.Must(uuid.NewV7())) }
 
 // agedEvent returns an event dated age ago. If age is 0, the event has no timestamp.
-func agedEvent(kind consent.EventKind, permission string, age time.Duration) consent.Event {
-	e := consent.Event{
-		Kind: kind, Scope: consent.Scope{Permissions: []string{permission}},
-		Evidence: consent.Evidence{
-			Method: consent.MethodWebForm, Source: "shop", Reference: uuid.NewString(),
+func agedEvent(kind event.Kind, permission string, age time.Duration) event.Event {
+	e := event.Event{
+		Kind: kind, Scope: event.Scope{Permissions: []string{permission}},
+		Evidence: event.Evidence{
+			Method: event.MethodWebForm, Source: "shop", Reference: uuid.NewString(),
 		},
 	}
 	if age != 0 {
@@ -66,17 +68,17 @@ func agedEvent(kind consent.EventKind, permission string, age time.Duration) con
 	return e
 }
 
-func writeFor(subject string, events ...consent.Event) consent.Write {
-	w := consent.Write{Tenant: "default", RequestID: newWriteID()}
+func writeFor(subject string, events ...event.Event) backend.Write {
+	w := backend.Write{Tenant: "default", RequestID: newWriteID()}
 	for _, e := range events {
-		w.Events = append(w.Events, consent.SubjectEvent{Subject: subject, Event: e})
+		w.Events = append(w.Events, event.SubjectEvent{Subject: subject, Event: e})
 	}
 	return w
 }
 
 // mustWrite writes w and waits for the clock to advance, so that the next write gets a later
 // timestamp.
-func (r *fullReplica) mustWrite(t *testing.T, w consent.Write) consent.WriteResult {
+func (r *fullReplica) mustWrite(t *testing.T, w backend.Write) backend.WriteResult {
 	t.Helper()
 	result, err := writeKeepingOptOuts(t.Context(), r, w)
 	if err != nil {
@@ -96,7 +98,7 @@ func (r *fullReplica) waitForNextStamp(t *testing.T) {
 
 // mustReject sends w while storage is temporarily full, and expects ErrStorageFull with the given
 // message.
-func (r *fullReplica) mustReject(t *testing.T, w consent.Write, message string) {
+func (r *fullReplica) mustReject(t *testing.T, w backend.Write, message string) {
 	t.Helper()
 	r.isFull = true
 	_, err := writeKeepingOptOuts(t.Context(), r, w)
@@ -114,12 +116,12 @@ func (r *fullReplica) allows(t *testing.T, subject, permission string) bool {
 		t.Fatal(err)
 	}
 	tenant := view.Tenants["default"]
-	record, err := r.Record(t.Context(), tenant, subject, new(consent.Buffer))
+	record, err := r.Record(t.Context(), tenant, subject, new(rules.Buffer))
 	if err != nil {
 		t.Fatal(err)
 	}
 	later := consent.TimeOf(time.Now().Add(time.Hour))
-	return consent.Decide(tenant.Policy.Permission(permission), record, consent.Question{}, later).
+	return rules.Decide(tenant.Policy.Permission(permission), record, rules.Question{}, later).
 		Allowed
 }
 
@@ -132,9 +134,9 @@ func TestRetryEqualsSingleWrite(t *testing.T) {
 	ages := []time.Duration{0, time.Minute, 2 * time.Minute, time.Hour, -time.Minute}
 	for _, consentAge := range ages {
 		for _, withdrawalAge := range ages {
-			events := []consent.Event{
-				agedEvent(consent.Granted, "ads", consentAge),
-				agedEvent(consent.Withdrawn, "ads", withdrawalAge),
+			events := []event.Event{
+				agedEvent(event.Granted, "ads", consentAge),
+				agedEvent(event.Withdrawn, "ads", withdrawalAge),
 			}
 			for range 2 {
 				slices.Reverse(events)
@@ -160,13 +162,13 @@ func TestRetryEqualsSingleWrite(t *testing.T) {
 func TestRetryKeepsLaterChoices(t *testing.T) {
 	r := newFullReplica(t)
 	banner := writeFor("anna",
-		agedEvent(consent.Granted, "stats", 0), agedEvent(consent.Refused, "ads", 0))
+		agedEvent(event.Granted, "stats", 0), agedEvent(event.Refused, "ads", 0))
 	r.mustReject(t, banner, "were recorded")
 	r.mustReject(t, banner, "were recorded")
 	r.mustWrite(t, writeFor("anna",
-		agedEvent(consent.Granted, "ads", 0), agedEvent(consent.Withdrawn, "stats", 0)))
+		agedEvent(event.Granted, "ads", 0), agedEvent(event.Withdrawn, "stats", 0)))
 
-	want := []consent.Effect{consent.Superseded, consent.Applied}
+	want := []event.Effect{event.Superseded, event.Applied}
 	for range 2 {
 		if got := r.mustWrite(t, banner).Effects; !slices.Equal(got, want) {
 			t.Errorf("effects of the retry = %v, want %v", got, want)
@@ -177,7 +179,7 @@ func TestRetryKeepsLaterChoices(t *testing.T) {
 			ads, stats)
 	}
 
-	banner.Events[0].Event = agedEvent(consent.Granted, "ads", 0)
+	banner.Events[0].Event = agedEvent(event.Granted, "ads", 0)
 	_, err := writeKeepingOptOuts(t.Context(), r, banner)
 	if !errors.Is(err, consent.ErrRequestReused) {
 		t.Errorf("Write(other events) = %v, want %v", err, consent.ErrRequestReused)
@@ -187,11 +189,11 @@ func TestRetryKeepsLaterChoices(t *testing.T) {
 func TestRejectionSaysWhenNothingWasRecorded(t *testing.T) {
 	r := newFullReplica(t)
 	banner := writeFor("anna",
-		agedEvent(consent.Granted, "stats", 0), agedEvent(consent.Refused, "ads", 0))
+		agedEvent(event.Granted, "stats", 0), agedEvent(event.Refused, "ads", 0))
 
 	r.isExhausted = true
 	r.mustReject(t, banner, "were not recorded")
-	r.mustReject(t, writeFor("anna", agedEvent(consent.Refused, "ads", 0)), "were not recorded")
+	r.mustReject(t, writeFor("anna", agedEvent(event.Refused, "ads", 0)), "were not recorded")
 	r.isExhausted = false
 
 	r.mustWrite(t, banner)

@@ -5,7 +5,11 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/protoevent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -27,7 +31,7 @@ type retractedFinder struct {
 }
 
 func (t *writeTenant) newRetractedFinder(
-	result *consent.WriteResult, tenantAfter tenantAfterWrite,
+	result *backend.WriteResult, tenantAfter tenantAfterWrite,
 ) *retractedFinder {
 	return &retractedFinder{
 		histories:   t.shared.histories,
@@ -38,10 +42,10 @@ func (t *writeTenant) newRetractedFinder(
 
 // among returns up to maxReported of the events that stay retracted, given their effects.
 func (f *retractedFinder) among(
-	ctx context.Context, events []consent.SubjectEvent, effects []consent.Effect,
+	ctx context.Context, events []event.SubjectEvent, effects []event.Effect,
 ) (list []*consentv1.StillRetracted) {
 	for i := 0; i < len(effects) && len(list) < maxReported; i++ {
-		if effects[i] != consent.Superseded || !events[i].Event.IsDenial() {
+		if effects[i] != event.Superseded || !events[i].Event.IsDenial() {
 			continue
 		}
 		history := f.historyOf(ctx, events[i].Subject)
@@ -80,36 +84,36 @@ func (f *retractedFinder) historyOf(ctx context.Context, subject string) *retrac
 
 // retractedHistory holds the blocking events of a subject that has retractions.
 type retractedHistory struct {
-	blocking []consent.Event // including the retracted events
-	applying []consent.Event // excluding them
+	blocking []event.Event // including the retracted events
+	applying []event.Event // excluding them
 
 	// isRetracted has the target of each effective retraction. A retraction outlasts its target,
 	// for example if the target's import is undone.
-	isRetracted map[consent.EventID]bool
+	isRetracted map[event.ID]bool
 }
 
 // readIfRetracted returns a subject's history, or nil if it has no retraction or can't be read.
 func (h historyReader) readIfRetracted(
-	ctx context.Context, tenant *consent.Tenant, subject string,
+	ctx context.Context, tenant *policy.Tenant, subject string,
 ) *retractedHistory {
 	// Few subjects have a retraction, and searching for one kind decodes no other events.
-	var retractions []consent.Event
-	page := consent.HistoryPage{Kind: consent.Retracted}
-	err := h.eachEvent(ctx, tenant, subject, page, func(e *consent.RecordedEvent) {
+	var retractions []event.Event
+	page := backend.HistoryPage{Kind: event.Retracted}
+	err := h.eachEvent(ctx, tenant, subject, page, func(e *backend.RecordedEvent) {
 		retractions = append(retractions, e.Event)
 	})
 	if err != nil || len(retractions) == 0 {
 		return nil
 	}
 
-	history := &retractedHistory{isRetracted: map[consent.EventID]bool{}}
-	for i, retractedBy := range consent.Retractions(retractions) {
+	history := &retractedHistory{isRetracted: map[event.ID]bool{}}
+	for i, retractedBy := range rules.Retractions(retractions) {
 		if retractedBy < 0 {
 			history.isRetracted[retractions[i].Retraction.Of] = true
 		}
 	}
 
-	err = h.eachEvent(ctx, tenant, subject, consent.HistoryPage{}, func(e *consent.RecordedEvent) {
+	err = h.eachEvent(ctx, tenant, subject, backend.HistoryPage{}, func(e *backend.RecordedEvent) {
 		if !e.Event.IsDenial() {
 			return
 		}
@@ -126,8 +130,8 @@ func (h historyReader) readIfRetracted(
 
 // originalOf returns the recorded event that an event replays if it arrives at the given time. If
 // there is none, it returns the event itself.
-func (h *retractedHistory) originalOf(sent consent.Event, arrival consent.Time) consent.Event {
-	if i := new(consent.FoldContext).IndexOfOriginal(h.blocking, sent); i >= 0 {
+func (h *retractedHistory) originalOf(sent event.Event, arrival consent.Time) event.Event {
+	if i := new(rules.FoldContext).IndexOfOriginal(h.blocking, sent); i >= 0 {
 		return h.blocking[i]
 	}
 
@@ -135,7 +139,7 @@ func (h *retractedHistory) originalOf(sent consent.Event, arrival consent.Time) 
 	// replay too, as long as that consent is recent.
 	for i := range h.blocking {
 		stored := &h.blocking[i]
-		isRecent := arrival-stored.OccurredAt <= consent.MaxClockSkew
+		isRecent := arrival-stored.OccurredAt <= event.MaxClockSkew
 		if !isRecent || stored.OccurredAt-stored.MovedBy != sent.OccurredAt {
 			continue
 		}
@@ -151,7 +155,7 @@ func (h *retractedHistory) originalOf(sent consent.Event, arrival consent.Time) 
 
 // hasReplacement reports whether another event does all that a retracted event would do. Once
 // Anna's opt-out is recorded under a new source, the nightly sync has nothing left to warn about.
-func (h *retractedHistory) hasReplacement(retracted *consent.Event) bool {
+func (h *retractedHistory) hasReplacement(retracted *event.Event) bool {
 	for i := range h.applying {
 		other := &h.applying[i]
 		if other.OccurredAt >= retracted.OccurredAt && blocksTheSame(other, retracted) {
@@ -162,20 +166,20 @@ func (h *retractedHistory) hasReplacement(retracted *consent.Event) bool {
 }
 
 // blocksTheSame reports whether other takes away all that event does, apart from their times.
-func blocksTheSame(other, event *consent.Event) bool {
-	hasSameScope := slices.Equal(other.Scope.Permissions, event.Scope.Permissions) &&
-		slices.Equal(other.Scope.Purposes, event.Scope.Purposes) &&
-		slices.Equal(other.Scope.Channels, event.Scope.Channels)
+func blocksTheSame(other, ev *event.Event) bool {
+	hasSameScope := slices.Equal(other.Scope.Permissions, ev.Scope.Permissions) &&
+		slices.Equal(other.Scope.Purposes, ev.Scope.Purposes) &&
+		slices.Equal(other.Scope.Channels, ev.Scope.Channels)
 
 	switch {
-	case !hasSameScope || other.Objection != event.Objection:
+	case !hasSameScope || other.Objection != ev.Objection:
 		return false
-	case event.Kind == consent.Refused:
-		return other.Kind == consent.Refused || other.Kind == consent.Withdrawn
-	case event.Kind == consent.Granted:
+	case ev.Kind == event.Refused:
+		return other.Kind == event.Refused || other.Kind == event.Withdrawn
+	case ev.Kind == event.Granted:
 		// The reference selects the consents that an invalid consent cancels.
-		return other.Kind == consent.Granted && other.Evidence.Reference == event.Evidence.Reference
+		return other.Kind == event.Granted && other.Evidence.Reference == ev.Evidence.Reference
 	default:
-		return other.Kind == event.Kind
+		return other.Kind == ev.Kind
 	}
 }

@@ -6,11 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // retractOldest retracts a subject's oldest event of a kind.
@@ -33,7 +32,7 @@ func TestStillRetracted(t *testing.T) {
 	type events = []*consentv1.Event
 	refusal := dated(refused, 2*time.Hour, phone)
 	resent := func(kind consentv1.EventKind, permission string) *consentv1.Event {
-		e := event(anna, kind, permission)
+		e := eventOf(anna, kind, permission)
 		e.OccurredAt, e.Evidence = refusal.GetOccurredAt(), &consentv1.Evidence{Source: "resent"}
 		return e
 	}
@@ -47,7 +46,7 @@ func TestStillRetracted(t *testing.T) {
 		{"replay", nil, refusal, true},
 		{"replay before a consent", events{grant(anna, phone)}, refusal, true},
 		{"new source", nil, resent(refused, phone), false},
-		{"no time", nil, event(anna, refused, phone), false},
+		{"no time", nil, eventOf(anna, refused, phone), false},
 		{"older than a consent", events{grant(anna, phone)},
 			dated(refused, 3*time.Hour, phone), false},
 		{"older than an opt-out", events{dated(refused, time.Hour, phone)},
@@ -73,7 +72,7 @@ func TestStillRetracted(t *testing.T) {
 				at := consent.TimeOf(refusal.GetOccurredAt().AsTime())
 				want = []string{fmt.Sprint(1, at)}
 			}
-			sent := events{event("bob", withdrawn), tt.sent}
+			sent := events{eventOf("bob", withdrawn), tt.sent}
 			r.eachCall(t, sent, func(call string, reply *consentv1.WriteEventsResponse) {
 				var got []string
 				for _, one := range reply.GetStillRetracted() {
@@ -125,7 +124,7 @@ func TestImportNamesStillRetracted(t *testing.T) {
 
 	rows := importRows(1, 2, subjectGrant)
 	second := rows.GetRows().GetRows()[1]
-	second.Events = append(second.Events, event(anna, first.GetKind()))
+	second.Events = append(second.Events, eventOf(anna, first.GetKind()))
 	want := &consentv1.StillRetracted{
 		Event:      1,
 		OccurredAt: timestamppb.New(first.GetOccurredAt().AsTime().Truncate(time.Millisecond)),

@@ -5,7 +5,9 @@ import (
 	"fmt"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/protoevent"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
@@ -14,7 +16,7 @@ import (
 // revision and position, but a restore changes both, so the history stores the ID. The error lists
 // all violations.
 func (h historyReader) resolveRetractions(
-	ctx context.Context, tenant string, list []*consentv1.Event, events []consent.SubjectEvent,
+	ctx context.Context, tenant string, list []*consentv1.Event, events []event.SubjectEvent,
 ) error {
 	var bad rpcerror.InvalidError
 	for i := range events {
@@ -33,9 +35,9 @@ func (h historyReader) resolveRetractions(
 // resolveRetraction sets the ID of the retracted event in a retraction. Events of other kinds stay
 // unchanged.
 func (h historyReader) resolveRetraction(
-	ctx context.Context, tenant, subject string, named *consentv1.Retraction, event *consent.Event,
+	ctx context.Context, tenant, subject string, named *consentv1.Retraction, ev *event.Event,
 ) error {
-	if event.Kind != consent.Retracted {
+	if ev.Kind != event.Retracted {
 		return nil
 	}
 
@@ -56,10 +58,10 @@ func (h historyReader) resolveRetraction(
 		return err
 	}
 
-	event.Retraction.Of = retracted.ID()
+	ev.Retraction.Of = retracted.ID()
 	// Ensure that the retraction doesn't predate its target, even if the caller's clock is slow.
-	if event.OccurredAt != 0 {
-		event.OccurredAt = max(event.OccurredAt, retracted.OccurredAt)
+	if ev.OccurredAt != 0 {
+		ev.OccurredAt = max(ev.OccurredAt, retracted.OccurredAt)
 	}
 	return nil
 }
@@ -67,9 +69,9 @@ func (h historyReader) resolveRetraction(
 // findRetracted finds a retraction's target among the events of one revision. The position and time
 // are required only to disambiguate.
 func findRetracted(
-	candidates []consent.RecordedEvent, named *consentv1.Retraction,
-) (*consent.Event, error) {
-	var found []*consent.RecordedEvent
+	candidates []backend.RecordedEvent, named *consentv1.Retraction,
+) (*event.Event, error) {
+	var found []*backend.RecordedEvent
 	occurredAt := protoevent.Time(named.GetEventOccurredAt())
 	for i := range candidates {
 		candidate := &candidates[i]

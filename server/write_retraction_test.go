@@ -6,7 +6,9 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/protoevent"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
@@ -17,7 +19,7 @@ import (
 func retraction(
 	subject string, of *consentv1.RecordedEvent, change ...func(*consentv1.Event),
 ) *consentv1.Event {
-	e := event(subject, consentv1.EventKind_EVENT_KIND_RETRACTED)
+	e := eventOf(subject, consentv1.EventKind_EVENT_KIND_RETRACTED)
 	e.Retraction = &consentv1.Retraction{
 		Revision: of.GetRevision(), Position: of.Position, Reason: "another person",
 		Author: "service desk",
@@ -45,8 +47,8 @@ func (r *rig) history(
 // TestRetraction retracts a withdrawal that was recorded for the wrong person.
 func TestRetraction(t *testing.T) {
 	r := newRig(t)
-	withdrawn := event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "newsletter/phone")
-	other := event("berta", consentv1.EventKind_EVENT_KIND_SUPPRESSED)
+	withdrawn := eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "newsletter/phone")
+	other := eventOf("berta", consentv1.EventKind_EVENT_KIND_SUPPRESSED)
 	r.write(t, grant(anna, "newsletter/phone"), other, withdrawn)
 	wantReason := func(want consentv1.Reason) {
 		t.Helper()
@@ -115,9 +117,9 @@ func TestRetraction(t *testing.T) {
 func TestInvalidRetractions(t *testing.T) {
 	r := newRig(t)
 	revision := r.write(t,
-		event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN),
-		event(anna, consentv1.EventKind_EVENT_KIND_ERASED),
-		event("berta", consentv1.EventKind_EVENT_KIND_WITHDRAWN),
+		eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN),
+		eventOf(anna, consentv1.EventKind_EVENT_KIND_ERASED),
+		eventOf("berta", consentv1.EventKind_EVENT_KIND_WITHDRAWN),
 	).GetRevision()
 	of := func(position uint32) *consentv1.RecordedEvent {
 		return &consentv1.RecordedEvent{Revision: revision, Position: &position}
@@ -130,7 +132,7 @@ func TestInvalidRetractions(t *testing.T) {
 		e     *consentv1.Event
 		field string
 	}{
-		{"of nothing", event(anna, consentv1.EventKind_EVENT_KIND_RETRACTED), "retraction"},
+		{"of nothing", eventOf(anna, consentv1.EventKind_EVENT_KIND_RETRACTED), "retraction"},
 		{"another subject's event", retraction(anna, of(2)), "retraction"},
 		{"no such position", retraction("berta", of(9)), "retraction"},
 		{"no revision", change(func(r *consentv1.Retraction) { r.Revision = "" }),
@@ -149,7 +151,7 @@ func TestInvalidRetractions(t *testing.T) {
 		}), "retraction"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			beside := event("carla", consentv1.EventKind_EVENT_KIND_ERASED)
+			beside := eventOf("carla", consentv1.EventKind_EVENT_KIND_ERASED)
 			_, err := r.records.WriteEvents(background(t), events(beside, tt.e))
 			wantViolation(t, err, "events[1]."+tt.field)
 		})
@@ -174,10 +176,10 @@ func TestInvalidRetractions(t *testing.T) {
 // by an older version, are distinguished by timestamp.
 func TestSameRevisionAndPosition(t *testing.T) {
 	at := consent.TimeOf(time.Now())
-	candidates := []consent.RecordedEvent{
-		{Event: consent.Event{Kind: consent.Withdrawn, OccurredAt: at - 2}, Index: 7},
-		{Event: consent.Event{Kind: consent.Suppressed, OccurredAt: at - 1}, Index: 7},
-		{Event: consent.Event{Kind: consent.Granted, OccurredAt: at}, Index: 7, RetainedUntil: at},
+	candidates := []backend.RecordedEvent{
+		{Event: event.Event{Kind: event.Withdrawn, OccurredAt: at - 2}, Index: 7},
+		{Event: event.Event{Kind: event.Suppressed, OccurredAt: at - 1}, Index: 7},
+		{Event: event.Event{Kind: event.Granted, OccurredAt: at}, Index: 7, RetainedUntil: at},
 	}
 	zero := uint32(0)
 	named := &consentv1.Retraction{Position: &zero}
@@ -190,7 +192,7 @@ func TestSameRevisionAndPosition(t *testing.T) {
 	}
 	wantError("send the time of the event")
 	named.EventOccurredAt = protoevent.Timestamp(at - 1)
-	if e, err := findRetracted(candidates, named); err != nil || e.Kind != consent.Suppressed {
+	if e, err := findRetracted(candidates, named); err != nil || e.Kind != event.Suppressed {
 		t.Errorf("findRetracted(with EventOccurredAt) = %v, %v, want the Suppressed event", e, err)
 	}
 	named.EventOccurredAt = protoevent.Timestamp(at)
@@ -201,7 +203,7 @@ func TestSameRevisionAndPosition(t *testing.T) {
 // system can't refer to recorded events.
 func TestRetractionsAreNotImported(t *testing.T) {
 	r := newRig(t)
-	r.write(t, event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN))
+	r.write(t, eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN))
 	listed := retraction(anna, r.history(t, anna, 0)[0])
 	listed.OccurredAt = ago(time.Minute)
 	row := &consentv1.ImportRow{Row: 1, Events: []*consentv1.Event{listed}}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
@@ -17,9 +18,9 @@ import (
 type writeTenant struct {
 	shared *sharedState
 	name   string
-	tenant *consent.Tenant // nil if the tenant is unknown
-	newest bool            // loaded with full consistency
-	now    consent.Time    // cluster time when the tenant was loaded
+	tenant *policy.Tenant // nil if the tenant is unknown
+	newest bool           // loaded with full consistency
+	now    consent.Time   // cluster time when the tenant was loaded
 }
 
 // writeTenantOf validates a tenant name and loads the tenant for a write.
@@ -67,7 +68,7 @@ func (t *writeTenant) loadNewest(ctx context.Context) error {
 // retries with the newest state, whose policy may declare it.
 func convertFor[Q, A any](
 	ctx context.Context, t *writeTenant, part Q,
-	converter func(Q, *consent.Tenant, consent.Time) (A, error),
+	converter func(Q, *policy.Tenant, consent.Time) (A, error),
 ) (A, error) {
 	converted, err := converter(part, t.tenant, t.now)
 	if t.newest || !errors.Is(err, apierrors.ErrUnknownPermission) {
@@ -82,12 +83,12 @@ func convertFor[Q, A any](
 
 // tenantAfterWrite returns the tenant as of a completed write. If the write isn't applied locally
 // in time, it falls back to the tenant from before the write. It returns nil for an unknown tenant.
-type tenantAfterWrite func() *consent.Tenant
+type tenantAfterWrite func() *policy.Tenant
 
 // afterWrite returns a function that lazily loads the tenant as of the written revision. It waits
 // for that revision at most once, and not at all if the response doesn't need the tenant.
 func (t *writeTenant) afterWrite(ctx context.Context, written consent.Revision) tenantAfterWrite {
-	return sync.OnceValue(func() *consent.Tenant {
+	return sync.OnceValue(func() *policy.Tenant {
 		view, err := t.shared.views.ViewSoon(ctx, written)
 		if err != nil {
 			return t.tenant

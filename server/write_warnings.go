@@ -7,7 +7,11 @@ import (
 	"sync"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/protoevent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -23,15 +27,15 @@ const maxReported = 100
 // Anna unsubscribed in May and consented again in June, importing the May event in July changes
 // nothing.
 func (s *recordService) laterConsents(
-	ctx context.Context, events []consent.SubjectEvent, stamp consent.Time,
+	ctx context.Context, events []event.SubjectEvent, stamp consent.Time,
 	tenantAfter tenantAfterWrite,
 ) (list []*consentv1.LaterConsent) {
-	buf := new(consent.Buffer)
+	buf := new(rules.Buffer)
 	for i := range events {
 		// Only a backdated blocking event can be older than a recorded consent.
-		event := events[i].Event
-		hasEarlierTime := event.OccurredAt != 0 && event.OccurredAt < stamp
-		if !event.IsDenial() || !hasEarlierTime {
+		ev := events[i].Event
+		hasEarlierTime := ev.OccurredAt != 0 && ev.OccurredAt < stamp
+		if !ev.IsDenial() || !hasEarlierTime {
 			continue
 		}
 
@@ -44,8 +48,8 @@ func (s *recordService) laterConsents(
 			return list
 		}
 
-		event = event.CorrectClockSkew(record, tenant.Names, stamp)
-		for _, later := range record.LaterConsents(event, tenant.Names) {
+		ev = rules.CorrectClockSkew(ev, record, tenant.Names, stamp)
+		for _, later := range record.LaterConsents(ev, tenant.Names) {
 			if len(list) == maxReported {
 				return list
 			}
@@ -62,17 +66,17 @@ func (s *recordService) laterConsents(
 // redatedEvents returns the indexes of the blocking events whose timestamps the store moved
 // forward, either to their arrival time or to the time of a recent consent.
 func (s *recordService) redatedEvents(
-	ctx context.Context, events []consent.SubjectEvent, result consent.WriteResult,
+	ctx context.Context, events []event.SubjectEvent, result backend.WriteResult,
 	tenantAfter tenantAfterWrite,
 ) (list []uint32) {
 	// The stored timestamps can be read only after this replica has applied the write.
 	isApplied := sync.OnceValue(func() bool { return s.hasApplied(ctx, result.Revision) })
 
-	buf := new(consent.Buffer)
+	buf := new(rules.Buffer)
 	for i := 0; i < len(events) && len(list) < maxReported; i++ {
-		event := &events[i].Event
-		hasEarlierTime := event.OccurredAt != 0 && event.OccurredAt < result.Stamp
-		if !event.IsDenial() || !hasEarlierTime {
+		ev := &events[i].Event
+		hasEarlierTime := ev.OccurredAt != 0 && ev.OccurredAt < result.Stamp
+		if !ev.IsDenial() || !hasEarlierTime {
 			continue
 		}
 
@@ -84,7 +88,7 @@ func (s *recordService) redatedEvents(
 		// The store only moves timestamps to within MaxClockSkew of the write, so skip records
 		// without such a recent event.
 		record, err := s.State.Record(ctx, tenant, events[i].Subject, buf)
-		if err != nil || record.Newest() < result.Stamp-consent.MaxClockSkew {
+		if err != nil || record.Newest() < result.Stamp-event.MaxClockSkew {
 			continue
 		}
 		if s.lacksEventAtItsTime(ctx, tenant, &events[i]) {
@@ -105,13 +109,13 @@ func (s *recordService) hasApplied(ctx context.Context, written consent.Revision
 // event's kind and timestamp. It returns false for an undated event, because a replay keeps the
 // timestamp of the first import.
 func (s *recordService) lacksEventAtItsTime(
-	ctx context.Context, tenant *consent.Tenant, sent *consent.SubjectEvent,
+	ctx context.Context, tenant *policy.Tenant, sent *event.SubjectEvent,
 ) bool {
 	if sent.Event.Undated {
 		return false
 	}
 
-	page := consent.HistoryPage{
+	page := backend.HistoryPage{
 		AfterTime:    sent.Event.OccurredAt - 1,
 		AfterIndex:   math.MaxUint64,
 		AfterOrdinal: math.MaxUint32,
@@ -134,27 +138,27 @@ type firstBlocking struct {
 // firstBlockingEvents returns the candidates for an "unknown subject" warning: blocking events that
 // are the write's first mention of their subject. It must be called before the write.
 func (t *writeTenant) firstBlockingEvents(
-	ctx context.Context, events []consent.SubjectEvent,
+	ctx context.Context, events []event.SubjectEvent,
 ) (list []firstBlocking) {
-	isBlocking := func(e consent.SubjectEvent) bool { return e.Event.IsDenial() }
+	isBlocking := func(e event.SubjectEvent) bool { return e.Event.IsDenial() }
 	if !slices.ContainsFunc(events, isBlocking) {
 		return nil
 	}
 
-	buf := new(consent.Buffer)
+	buf := new(rules.Buffer)
 	named := make(map[string]bool, len(events))
 	for i := range events {
-		event := &events[i]
-		if !named[event.Subject] && isBlocking(*event) {
+		ev := &events[i]
+		if !named[ev.Subject] && isBlocking(*ev) {
 			list = append(list, firstBlocking{
 				event:   i,
-				subject: event.Subject,
-				changed: t.lastChange(ctx, event.Subject, buf),
+				subject: ev.Subject,
+				changed: t.lastChange(ctx, ev.Subject, buf),
 			})
 		}
 
-		named[event.Subject] = true
-		for _, id := range event.Linked {
+		named[ev.Subject] = true
+		for _, id := range ev.Linked {
 			named[id] = true
 		}
 	}
@@ -163,7 +167,7 @@ func (t *writeTenant) firstBlockingEvents(
 
 // lastChange returns the Raft index at which a subject's record last changed in the local state. It
 // returns 0 if there is no record, or if the record can't be read.
-func (t *writeTenant) lastChange(ctx context.Context, subject string, buf *consent.Buffer) uint64 {
+func (t *writeTenant) lastChange(ctx context.Context, subject string, buf *rules.Buffer) uint64 {
 	if t.tenant == nil {
 		return 0
 	}
@@ -201,11 +205,11 @@ func (s *recordService) unknownSubjects(
 // lacksEventsBefore reports whether a subject's history certainly has no event before a Raft index.
 // It returns false if the history can't be read.
 func (s *recordService) lacksEventsBefore(
-	ctx context.Context, tenant *consent.Tenant, subject string, index uint64,
+	ctx context.Context, tenant *policy.Tenant, subject string, index uint64,
 ) bool {
 	found := false
-	all := consent.HistoryPage{}
-	err := s.histories.eachEvent(ctx, tenant, subject, all, func(e *consent.RecordedEvent) {
+	all := backend.HistoryPage{}
+	err := s.histories.eachEvent(ctx, tenant, subject, all, func(e *backend.RecordedEvent) {
 		found = found || e.Index < index
 	})
 	return err == nil && !found

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/uuid"
 )
@@ -32,7 +34,7 @@ func (r *rig) eachCall(
 
 // dated returns an event of the given kind that occurred age ago.
 func dated(kind consentv1.EventKind, age time.Duration, permissions ...string) *consentv1.Event {
-	e := event(anna, kind, permissions...)
+	e := eventOf(anna, kind, permissions...)
 	e.OccurredAt = ago(age)
 	return e
 }
@@ -64,13 +66,13 @@ func TestLaterConsents(t *testing.T) {
 			[]string{"0 " + minuteAgo}},
 		{"by a clock that is behind", []*consentv1.Event{dated(objected, 2*time.Minute)}, nil},
 		{"after both", []*consentv1.Event{dated(withdrawn, 30*time.Second)}, nil},
-		{"without a time", []*consentv1.Event{event(anna, withdrawn)}, nil},
+		{"without a time", []*consentv1.Event{eventOf(anna, withdrawn)}, nil},
 		{"in the future", []*consentv1.Event{dated(withdrawn, -time.Hour)}, nil},
 		{"no denial", []*consentv1.Event{grant(anna, hourAgo, func(e *consentv1.Event) {
 			e.OccurredAt = ago(2 * time.Hour)
 		})}, nil},
 		{"several", []*consentv1.Event{
-			event("bob", withdrawn), dated(withdrawn, 2*time.Hour, hourAgo),
+			eventOf("bob", withdrawn), dated(withdrawn, 2*time.Hour, hourAgo),
 			dated(objected, 2*time.Hour, hourAgo),
 		}, []string{"1 " + hourAgo, "2 " + hourAgo}},
 	} {
@@ -99,23 +101,23 @@ func TestLaterConsents(t *testing.T) {
 // anna starts with a record.
 func TestUnknownSubjects(t *testing.T) {
 	const withdrawn = consentv1.EventKind_EVENT_KIND_WITHDRAWN
-	linked := event("carl", consentv1.EventKind_EVENT_KIND_LINKED)
+	linked := eventOf("carl", consentv1.EventKind_EVENT_KIND_LINKED)
 	linked.Linked = []string{"customer-9"}
 	for _, tt := range []struct {
 		name   string
 		events []*consentv1.Event
 		want   []uint32
 	}{
-		{"known", []*consentv1.Event{event(anna, withdrawn)}, nil},
-		{"unknown", []*consentv1.Event{event("anna example.org", withdrawn)}, []uint32{0}},
-		{"one of them", []*consentv1.Event{event(anna, withdrawn), event("bob", withdrawn)},
+		{"known", []*consentv1.Event{eventOf(anna, withdrawn)}, nil},
+		{"unknown", []*consentv1.Event{eventOf("anna example.org", withdrawn)}, []uint32{0}},
+		{"one of them", []*consentv1.Event{eventOf(anna, withdrawn), eventOf("bob", withdrawn)},
 			[]uint32{1}},
-		{"twice", []*consentv1.Event{event("bob", withdrawn), event("bob", withdrawn, web)},
+		{"twice", []*consentv1.Event{eventOf("bob", withdrawn), eventOf("bob", withdrawn, web)},
 			[]uint32{0}},
 		{"recorded by the same write", []*consentv1.Event{
-			grant("bob", web), event("bob", withdrawn),
+			grant("bob", web), eventOf("bob", withdrawn),
 		}, nil},
-		{"linked by the same write", []*consentv1.Event{linked, event("customer-9", withdrawn)},
+		{"linked by the same write", []*consentv1.Event{linked, eventOf("customer-9", withdrawn)},
 			nil},
 		{"no denial", []*consentv1.Event{grant("bob", web)}, nil},
 	} {
@@ -127,7 +129,7 @@ func TestUnknownSubjects(t *testing.T) {
 					t.Errorf("%s: UnknownSubjects = %v, want %v", call, got, tt.want)
 				}
 				if call == "first" { // modify the records before the retry
-					r.write(t, event("bob", withdrawn, web), event(anna, withdrawn, web))
+					r.write(t, eventOf("bob", withdrawn, web), eventOf(anna, withdrawn, web))
 				}
 			})
 		})
@@ -138,8 +140,8 @@ func TestUnknownSubjects(t *testing.T) {
 type emptyState struct{ *memoryBackend }
 
 func (emptyState) Record(
-	context.Context, *consent.Tenant, string, *consent.Buffer,
-) (consent.Record, error) {
+	context.Context, *policy.Tenant, string, *rules.Buffer,
+) (rules.Record, error) {
 	return nil, nil
 }
 
@@ -149,7 +151,7 @@ func TestUnknownSubjectsOnLaggingReplica(t *testing.T) {
 	r := newRig(t, func(o *Options) { o.State = emptyState{o.Records.(*memoryBackend)} })
 	r.write(t, grant(anna, web))
 	withdrawn := consentv1.EventKind_EVENT_KIND_WITHDRAWN
-	got := r.write(t, event(anna, withdrawn), event("bob", withdrawn)).GetUnknownSubjects()
+	got := r.write(t, eventOf(anna, withdrawn), eventOf("bob", withdrawn)).GetUnknownSubjects()
 	if !slices.Equal(got, []uint32{1}) {
 		t.Errorf("UnknownSubjects = %v, want [1]", got)
 	}
@@ -167,7 +169,7 @@ func TestKnownSubjectsNeedNoHistory(t *testing.T) {
 		}
 		return nil
 	})
-	r.write(t, event(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN))
+	r.write(t, eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN))
 	if n := reads.Load(); n > 0 {
 		t.Errorf("got %d History() calls, want 0", n)
 	}

@@ -4,9 +4,10 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
-
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 )
 
 const benchEntryEvents = 512
@@ -67,7 +68,7 @@ func newConsents(f *feeder, nth nthConsent) []byte {
 		e.Evidence.Reference = fmt.Sprint("form-", f.ids)
 
 		commands[i] = f.command(person, e)
-		commands[i].Rules = consent.NewestRules
+		commands[i].Rules = version.NewestRules
 	}
 
 	f.stamp += second
@@ -87,14 +88,14 @@ func BenchmarkApplyLinked(b *testing.B) {
 			var group []Key
 			for n := range size {
 				group = append(group, nthKey(n))
-				f.write(nthKey(n), granted(0, benchPermissions[:]...), event(consent.Withdrawn, 0))
+				f.write(nthKey(n), granted(0, benchPermissions[:]...), eventAt(event.Withdrawn, 0))
 			}
 			link := f.command(Key{})
 			link.Write.Events = linkEvents(0, group...)
 			f.apply(link)
 			for b.Loop() {
 				f.apply(f.command(group[f.ids%size],
-					event(consent.Withdrawn, 0, benchPermissions[f.ids%4])))
+					eventAt(event.Withdrawn, 0, benchPermissions[f.ids%4])))
 			}
 		})
 	}

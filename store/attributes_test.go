@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -15,51 +17,51 @@ func TestCorrectedAttribute(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	yes, no, germany, poland := true, false, "DE", "PL"
-	adult, child := consent.Date{Year: 1993, Month: 5, Day: 2}, consent.Date{Year: 2023, Month: 5, Day: 2}
-	set := func(source string, a consent.Attributes) consent.Event {
-		return consent.Event{Kind: consent.AttributesSet, Attributes: a,
-			Evidence: consent.Evidence{Source: source}}
+	adult, child := event.Date{Year: 1993, Month: 5, Day: 2}, event.Date{Year: 2023, Month: 5, Day: 2}
+	set := func(source string, a event.Attributes) event.Event {
+		return event.Event{Kind: event.AttributesSet, Attributes: a,
+			Evidence: event.Evidence{Source: source}}
 	}
-	german, polish := consent.Attributes{Country: &germany}, consent.Attributes{Country: &poland}
+	german, polish := event.Attributes{Country: &germany}, event.Attributes{Country: &poland}
 	dated := set("crm", german)
 	dated.OccurredAt = firstStamp + minute
 	for _, tt := range []struct {
 		name    string
-		events  []consent.Event
+		events  []event.Event
 		returns bool
 	}{
-		{"a country", []consent.Event{set("crm", german), set("desk", polish), set("crm", german)}, false},
-		{"its source said something else in between", []consent.Event{
+		{"a country", []event.Event{set("crm", german), set("desk", polish), set("crm", german)}, false},
+		{"its source said something else in between", []event.Event{
 			set("crm", german), set("desk", polish), set("crm", polish), set("crm", german)}, true},
-		{"with a date", []consent.Event{set("crm", german), set("desk", polish), dated}, true},
-		{"from another source", []consent.Event{
+		{"with a date", []event.Event{set("crm", german), set("desk", polish), dated}, true},
+		{"from another source", []event.Event{
 			set("crm", german), set("desk", polish), set("shop", german)}, true},
-		{"an adult's birth date", []consent.Event{set("crm", consent.Attributes{BirthDate: &adult}),
-			set("desk", consent.Attributes{BirthDate: &child}),
-			set("crm", consent.Attributes{BirthDate: &adult})}, false},
-		{"a child's birth date", []consent.Event{set("crm", consent.Attributes{BirthDate: &child}),
-			set("desk", consent.Attributes{BirthDate: &adult}),
-			set("crm", consent.Attributes{BirthDate: &child})}, true},
-		{"a birth date without a source", []consent.Event{set("", consent.Attributes{BirthDate: &adult}),
-			set("", consent.Attributes{BirthDate: &child}),
-			set("", consent.Attributes{BirthDate: &adult})}, false},
-		{"a running contract", []consent.Event{set("crm", consent.Attributes{ContractActive: &yes}),
-			set("desk", consent.Attributes{ContractActive: &no}),
-			set("crm", consent.Attributes{ContractActive: &yes, Business: &no})}, false},
-		{"the end of a contract", []consent.Event{set("crm", consent.Attributes{ContractActive: &no}),
-			set("desk", consent.Attributes{ContractActive: &yes}),
-			set("crm", consent.Attributes{ContractActive: &no})}, true},
-		{"an older sale from another source", []consent.Event{
-			set("crm", consent.Attributes{Country: &germany, LastSale: &child}),
-			set("till", consent.Attributes{LastSale: &adult})}, false},
-		{"a retracted fact", []consent.Event{set("crm", german),
-			{Kind: consent.Retracted}, set("crm", german)}, false},
+		{"an adult's birth date", []event.Event{set("crm", event.Attributes{BirthDate: &adult}),
+			set("desk", event.Attributes{BirthDate: &child}),
+			set("crm", event.Attributes{BirthDate: &adult})}, false},
+		{"a child's birth date", []event.Event{set("crm", event.Attributes{BirthDate: &child}),
+			set("desk", event.Attributes{BirthDate: &adult}),
+			set("crm", event.Attributes{BirthDate: &child})}, true},
+		{"a birth date without a source", []event.Event{set("", event.Attributes{BirthDate: &adult}),
+			set("", event.Attributes{BirthDate: &child}),
+			set("", event.Attributes{BirthDate: &adult})}, false},
+		{"a running contract", []event.Event{set("crm", event.Attributes{ContractActive: &yes}),
+			set("desk", event.Attributes{ContractActive: &no}),
+			set("crm", event.Attributes{ContractActive: &yes, Business: &no})}, false},
+		{"the end of a contract", []event.Event{set("crm", event.Attributes{ContractActive: &no}),
+			set("desk", event.Attributes{ContractActive: &yes}),
+			set("crm", event.Attributes{ContractActive: &no})}, true},
+		{"an older sale from another source", []event.Event{
+			set("crm", event.Attributes{Country: &germany, LastSale: &child}),
+			set("till", event.Attributes{LastSale: &adult})}, false},
+		{"a retracted fact", []event.Event{set("crm", german),
+			{Kind: event.Retracted}, set("crm", german)}, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := newFeeder(t, openStore(t, Options{}))
 			f.apply(f.command(nthKey(1), granted(0, "games")))
 			for i, e := range tt.events {
-				if e.Kind == consent.Retracted {
+				if e.Kind == event.Retracted {
 					e = retractionOf(0, history(t, f.store, nthKey(1))[i].Event)
 				}
 				f.apply(f.command(nthKey(1), e))
@@ -86,25 +88,25 @@ func TestCorrectedAttribute(t *testing.T) {
 func TestRetractedWithItsDate(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{}))
-	write := func(e consent.Event) consent.State {
+	write := func(e event.Event) rules.State {
 		f.apply(f.command(nthKey(1), e))
 		return f.consent("games").State
 	}
-	no := event(consent.Withdrawn, firstStamp-hour, "games")
+	no := eventAt(event.Withdrawn, firstStamp-hour, "games")
 	no.Evidence.Reference = "clicks/9"
 	write(granted(firstStamp-2*hour, "games"))
 	write(no)
-	if got := write(retractionOf(0, no)); got != consent.StateGiven {
+	if got := write(retractionOf(0, no)); got != rules.StateGiven {
 		t.Fatalf("consent state after the retraction = %v, want StateGiven", got)
 	}
-	if got := write(no); got != consent.StateGiven {
+	if got := write(no); got != rules.StateGiven {
 		t.Errorf("consent state after a dated replay of the withdrawal = %v, want %v",
-			got, consent.StateGiven)
+			got, rules.StateGiven)
 	}
 	no.OccurredAt = 0
-	if got := write(no); got != consent.StateWithdrawn {
+	if got := write(no); got != rules.StateWithdrawn {
 		t.Errorf("consent state after an undated replay of the withdrawal = %v, want %v",
-			got, consent.StateWithdrawn)
+			got, rules.StateWithdrawn)
 	}
 }
 
@@ -116,37 +118,37 @@ func TestUndatedReplayOfRevocation(t *testing.T) {
 	t.Parallel()
 	const permission = "catalogue/post"
 	yes := true
-	customer := consent.Event{Kind: consent.AttributesSet, Attributes: consent.Attributes{
-		Relationship: consent.RelationshipCustomer, AddressFromSale: &yes, OptOutNoticeGiven: &yes}}
-	from := func(source string, e consent.Event) consent.Event {
+	customer := event.Event{Kind: event.AttributesSet, Attributes: event.Attributes{
+		Relationship: event.RelationshipCustomer, AddressFromSale: &yes, OptOutNoticeGiven: &yes}}
+	from := func(source string, e event.Event) event.Event {
 		e.Evidence.Source = source
 		return e
 	}
-	for denied, lifted := range map[consent.EventKind]consent.EventKind{
-		consent.Objected: consent.ObjectionLifted, consent.Withdrawn: consent.ObjectionLifted,
-		consent.Suppressed: consent.Unsuppressed, consent.Undeliverable: consent.Deliverable,
-		consent.Restricted: consent.Unrestricted,
+	for denied, lifted := range map[event.Kind]event.Kind{
+		event.Objected: event.ObjectionLifted, event.Withdrawn: event.ObjectionLifted,
+		event.Suppressed: event.Unsuppressed, event.Undeliverable: event.Deliverable,
+		event.Restricted: event.Unrestricted,
 	} {
-		no, lift := event(denied, 0), event(lifted, 0)
-		if lifted == consent.ObjectionLifted || lifted == consent.Deliverable {
+		no, lift := eventAt(denied, 0), eventAt(lifted, 0)
+		if lifted == event.ObjectionLifted || lifted == event.Deliverable {
 			lift.Scope.Permissions = []string{permission}
 		}
 		form, dated := from("crm", lift), from("crm", lift)
 		form.Evidence.Reference, dated.OccurredAt = "notes/2", firstStamp+minute
 		for _, tt := range []struct {
 			name   string
-			events []consent.Event
+			events []event.Event
 			lifts  bool
 		}{
-			{"the old note", []consent.Event{from("crm", lift), from("desk", no), from("crm", lift)}, false},
-			{"its source denied, too", []consent.Event{from("crm", lift), from("desk", no),
+			{"the old note", []event.Event{from("crm", lift), from("desk", no), from("crm", lift)}, false},
+			{"its source denied, too", []event.Event{from("crm", lift), from("desk", no),
 				from("crm", no), from("crm", lift)}, true},
-			{"its source denied before", []consent.Event{from("crm", no), from("crm", lift),
+			{"its source denied before", []event.Event{from("crm", no), from("crm", lift),
 				from("desk", no), from("crm", lift)}, false},
-			{"with a date", []consent.Event{from("crm", lift), from("desk", no), dated}, true},
-			{"with a new reference", []consent.Event{from("crm", lift), from("desk", no), form}, true},
-			{"with an old reference", []consent.Event{form, from("desk", no), form}, false},
-			{"from another source", []consent.Event{
+			{"with a date", []event.Event{from("crm", lift), from("desk", no), dated}, true},
+			{"with a new reference", []event.Event{from("crm", lift), from("desk", no), form}, true},
+			{"with an old reference", []event.Event{form, from("desk", no), form}, false},
+			{"from another source", []event.Event{
 				from("crm", lift), from("desk", no), from("shop", lift)}, true},
 		} {
 			t.Run(denied.String()+", "+tt.name, func(t *testing.T) {
@@ -158,7 +160,7 @@ func TestUndatedReplayOfRevocation(t *testing.T) {
 				}
 				p := f.store.Head().Tenants[testTenant].Policy.Permission(permission)
 				now := max(f.stamp, firstStamp+2*minute)
-				if d := consent.Decide(p, f.record(nthKey(1)), consent.Question{}, now); d.Allowed != tt.lifts {
+				if d := rules.Decide(p, f.record(nthKey(1)), rules.Question{}, now); d.Allowed != tt.lifts {
 					t.Errorf("Decide() = %+v, want Allowed = %t", d, tt.lifts)
 				}
 				if !f.replaysAlike() {
@@ -176,11 +178,11 @@ func TestAuthorisationCoversKnownConsents(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	const known, late = "newsletter/email", "newsletter/post"
-	born, yes := consent.Date{Year: 2015, Month: 1, Day: 1}, true
-	child := consent.Event{Kind: consent.AttributesSet, OccurredAt: firstStamp - 90*minute,
-		Attributes: consent.Attributes{BirthDate: &born}}
-	authorised := func(at consent.Time, reference string, permissions ...string) consent.Event {
-		e := event(consent.AttributesSet, at, permissions...)
+	born, yes := event.Date{Year: 2015, Month: 1, Day: 1}, true
+	child := event.Event{Kind: event.AttributesSet, OccurredAt: firstStamp - 90*minute,
+		Attributes: event.Attributes{BirthDate: &born}}
+	authorised := func(at consent.Time, reference string, permissions ...string) event.Event {
+		e := eventAt(event.AttributesSet, at, permissions...)
 		e.Attributes.GuardianAuthorised = &yes
 		e.Evidence.Reference = reference
 		return e
@@ -190,25 +192,25 @@ func TestAuthorisationCoversKnownConsents(t *testing.T) {
 	form.Evidence.Reference = "form-2"
 	for _, tt := range []struct {
 		name    string
-		entries [][]consent.Event
+		entries [][]event.Event
 		imports []uint64 // import number of each entry
 		allowed []string
 	}{
-		{"recorded later", [][]consent.Event{{first}, {letter}, {form}}, nil, []string{known}},
-		{"recorded later, dated before the others", [][]consent.Event{{form}, {letter}, {first}}, nil,
+		{"recorded later", [][]event.Event{{first}, {letter}, {form}}, nil, []string{known}},
+		{"recorded later, dated before the others", [][]event.Event{{form}, {letter}, {first}}, nil,
 			[]string{late}},
-		{"in one call", [][]consent.Event{{letter, form, first}}, nil, all},
-		{"in one call, the other way round", [][]consent.Event{{first, form, letter}}, nil, all},
-		{"in one import", [][]consent.Event{{letter}, {first}, {form}}, []uint64{1, 1, 1}, all},
-		{"in a later import", [][]consent.Event{{first}, {letter}, {form}},
+		{"in one call", [][]event.Event{{letter, form, first}}, nil, all},
+		{"in one call, the other way round", [][]event.Event{{first, form, letter}}, nil, all},
+		{"in one import", [][]event.Event{{letter}, {first}, {form}}, []uint64{1, 1, 1}, all},
+		{"in a later import", [][]event.Event{{first}, {letter}, {form}},
 			[]uint64{1, 1, uint64(firstStamp + 10*minute)}, []string{known}},
-		{"authorised again", [][]consent.Event{{first}, {letter}, {form}, {authorised(0, "letter-2")}},
+		{"authorised again", [][]event.Event{{first}, {letter}, {form}, {authorised(0, "letter-2")}},
 			nil, all},
-		{"authorised again, with the old date", [][]consent.Event{{first}, {letter}, {form},
+		{"authorised again, with the old date", [][]event.Event{{first}, {letter}, {form},
 			{authorised(letter.OccurredAt, "letter-2")}}, nil, all},
-		{"authorised by name", [][]consent.Event{{first}, {letter}, {form}, {authorised(0, "", late)}},
+		{"authorised by name", [][]event.Event{{first}, {letter}, {form}, {authorised(0, "", late)}},
 			nil, all},
-		{"replayed", [][]consent.Event{{first, form}, {letter}, {form}}, nil, all},
+		{"replayed", [][]event.Event{{first, form}, {letter}, {form}}, nil, all},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := newFeeder(t, openStore(t, Options{}))
@@ -228,7 +230,7 @@ func TestAuthorisationCoversKnownConsents(t *testing.T) {
 				for _, name := range all {
 					p := *s.Head().Tenants[testTenant].Policy.Permission(name)
 					p.Bases, p.DoubleOptIn, p.NoticeMin = []consent.Basis{consent.BasisConsent}, false, 0
-					d := consent.Decide(&p, s.Record(key, &buf), consent.Question{}, f.stamp+minute)
+					d := rules.Decide(&p, s.Record(key, &buf), rules.Question{}, f.stamp+minute)
 					if d.Allowed != slices.Contains(tt.allowed, name) {
 						t.Errorf("%s: Decide(%s) = %+v, want Allowed = %t",
 							when, name, d, !d.Allowed)
@@ -236,7 +238,7 @@ func TestAuthorisationCoversKnownConsents(t *testing.T) {
 				}
 			}
 			check("after the write", f.store, nthKey(1))
-			f.write(nthKey(1), event(consent.Withdrawn, firstStamp-80*minute, "ads/post"))
+			f.write(nthKey(1), eventAt(event.Withdrawn, firstStamp-80*minute, "ads/post"))
 			check("after a refold", f.store, nthKey(1))
 			if !f.replaysAlike() {
 				t.Error("replaying the log produced a different state, want the same state")
@@ -247,7 +249,7 @@ func TestAuthorisationCoversKnownConsents(t *testing.T) {
 			if err := to.restoreStep(RestoreCommand{Step: RestoreFinish}); err != nil {
 				t.Fatal(err)
 			}
-			to.write(nthKey(1), event(consent.Withdrawn, firstStamp-70*minute, "ads/post"))
+			to.write(nthKey(1), eventAt(event.Withdrawn, firstStamp-70*minute, "ads/post"))
 			check("after a restore", to.store, nthKey(1))
 		})
 	}

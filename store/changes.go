@@ -8,6 +8,9 @@ import (
 	"sync"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 const (
@@ -36,7 +39,7 @@ const (
 // they copy a batch.
 type changeLog struct {
 	mu    sync.RWMutex
-	head  *consent.Head // the newest position
+	head  *backend.Head // the newest position
 	start uint64        // the index at which this state became the current one
 	base  uint64        // the log is complete after this index
 
@@ -60,7 +63,7 @@ type recordChange struct {
 // tenantChange records that the entry at index created a tenant or changed its policy.
 type tenantChange struct {
 	index  uint64
-	tenant *consent.Tenant
+	tenant *policy.Tenant
 }
 
 func newChangeLog(size int) *changeLog {
@@ -68,14 +71,14 @@ func newChangeLog(size int) *changeLog {
 }
 
 // reset starts the log at head. It is called when the state becomes current.
-func (c *changeLog) reset(head *consent.Head) {
+func (c *changeLog) reset(head *backend.Head) {
 	c.head = head
 	c.start = head.Revision.Index
 	c.base = head.Revision.Index
 }
 
 // forgetBefore forces all subscribers that haven't reached head to resynchronize.
-func (c *changeLog) forgetBefore(head *consent.Head) {
+func (c *changeLog) forgetBefore(head *backend.Head) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.reset(head)
@@ -87,7 +90,7 @@ func (c *changeLog) record(index uint64, tenant uint32, key Key) {
 }
 
 // publish makes an entry's record changes, tenant changes and head visible to subscribers.
-func (c *changeLog) publish(head *consent.Head, tenants []tenantChange) {
+func (c *changeLog) publish(head *backend.Head, tenants []tenantChange) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -162,8 +165,8 @@ func (c *changeLog) tenantsAfter(index uint64) []tenantChange {
 
 // since returns the changes after a position: see Store.Changes. It appends the subjects to buf.
 func (c *changeLog) since(
-	after consent.Revision, limit int, buf []consent.ChangedSubject,
-) (consent.Changes, error) {
+	after consent.Revision, limit int, buf []backend.ChangedSubject,
+) (backend.Changes, error) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 
@@ -171,25 +174,25 @@ func (c *changeLog) since(
 	switch {
 	case after == consent.Revision{}:
 		// A new subscriber has no copies of records yet, and needs only the tenants.
-		all := slices.SortedFunc(maps.Values(c.head.Tenants), func(a, b *consent.Tenant) int {
+		all := slices.SortedFunc(maps.Values(c.head.Tenants), func(a, b *policy.Tenant) int {
 			return cmp.Compare(a.Number, b.Number)
 		})
-		return consent.Changes{To: now, Tenants: all}, nil
+		return backend.Changes{To: now, Tenants: all}, nil
 	case after.Epoch != now.Epoch:
-		return consent.Changes{}, consent.ErrEpoch
+		return backend.Changes{}, consent.ErrEpoch
 	case after.Index < c.start:
 		// The subscriber's position predates the last reset of the change log, by a restart, a
 		// snapshot or forgetBefore. Test this first, because ErrOverrun would make the server
 		// disconnect the subscriber as too slow.
-		return consent.Changes{}, consent.ErrPositionGone
+		return backend.Changes{}, consent.ErrPositionGone
 	case after.Index < c.base:
-		return consent.Changes{}, consent.ErrOverrun
+		return backend.Changes{}, consent.ErrOverrun
 	case after.Index >= now.Index:
 		// Nothing has changed, or the subscriber comes from a replica that is ahead.
-		return consent.Changes{To: after}, nil
+		return backend.Changes{To: after}, nil
 	}
 
-	// Cut the batch after the first entry that changes a tenant, because consent.Changes holds only
+	// Cut the batch after the first entry that changes a tenant, because backend.Changes holds only
 	// one version of each tenant. Cut it earlier if it exceeds limit.
 	to := now.Index
 	tenants := c.tenantsAfter(after.Index)
@@ -204,9 +207,9 @@ func (c *changeLog) since(
 	}
 
 	for n := first; n < end; n++ {
-		buf = append(buf, consent.ChangedSubject{Tenant: c.at(n).tenant, Bucket: c.at(n).bucket})
+		buf = append(buf, backend.ChangedSubject{Tenant: c.at(n).tenant, Bucket: c.at(n).bucket})
 	}
-	changes := consent.Changes{To: consent.Revision{Epoch: now.Epoch, Index: to}, Subjects: buf}
+	changes := backend.Changes{To: consent.Revision{Epoch: now.Epoch, Index: to}, Subjects: buf}
 	for i := 0; i < len(tenants) && tenants[i].index <= to; i++ {
 		changes.Tenants = append(changes.Tenants, tenants[i].tenant)
 	}
@@ -239,10 +242,10 @@ func (c *changeLog) endOfWholeEntries(first uint64, limit int) uint64 {
 // snapshot, consent.ErrOverrun if the changes were already dropped from the log, and ErrClosed
 // after Close.
 func (s *Store) Changes(
-	after consent.Revision, limit int, buf []consent.ChangedSubject,
-) (consent.Changes, error) {
+	after consent.Revision, limit int, buf []backend.ChangedSubject,
+) (backend.Changes, error) {
 	if s.closed.Load() {
-		return consent.Changes{}, ErrClosed
+		return backend.Changes{}, ErrClosed
 	}
 	return s.state.Load().changes.since(after, limit, buf[:0])
 }
@@ -257,22 +260,22 @@ func (s *Store) WaitAfter(index uint64) (reached <-chan struct{}, cancel func())
 // valid. The position is no older than the applied index at the time of the call. Fields that
 // decisions don't need are omitted. The result is zero if an evicted record can't be read: see
 // Restore.
-func (s *Store) Fill(key Key) consent.FillResult {
+func (s *Store) Fill(key Key) backend.FillResult {
 	st := s.state.Load()
 
 	// Load the position before the record, so that the record is at least as new.
 	position := st.head.Load().Revision
 	var buf Buffer
-	record := consent.Record(st.memory.Get(key, &buf))
+	record := rules.Record(st.memory.Get(key, &buf))
 	if record == nil && st.memory.Err() != nil {
-		return consent.FillResult{}
+		return backend.FillResult{}
 	}
 
 	// Records are published before the applied index, so this one may be newer than position. If
 	// so, use the index of the log entry that wrote it. That is exact, because an entry replaces
 	// each record only once.
 	position.Index = max(position.Index, record.Index())
-	return consent.FillResult{
+	return backend.FillResult{
 		Revision: position,
 		Bucket:   key.Bucket(),
 		Record:   record.ForDecisions(nil),

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // TestChecksum applies the same log to two stores, and restarts one of them midway. The checksums,
@@ -54,7 +54,7 @@ func TestChecksum(t *testing.T) {
 		t.Errorf("Checksums() = %v and %v, want equal newest checksums, several in the first list "+
 			"and keptChecksums in the second", one.Checksums(), other.Checksums())
 	}
-	withdrawal := consent.Event{Kind: consent.Withdrawn}
+	withdrawal := event.Event{Kind: event.Withdrawn}
 	apply([]*Store{one}, f.command(nthKey(3), withdrawal))
 	apply([]*Store{one, other})
 	if newest(one).Sum == newest(other).Sum || newest(one).Index != newest(other).Index {
@@ -90,7 +90,7 @@ func TestRecountDuringWrites(t *testing.T) {
 			f.store.applying.Unlock()
 
 			writes++
-			f.write(nthKey(mix(writes)%(2*ids)), event(consent.Withdrawn, 0))
+			f.write(nthKey(mix(writes)%(2*ids)), eventAt(event.Withdrawn, 0))
 		})
 
 		if wasRight != (offset == 0) || st.recordSum.Load() != st.sumRecords() {

@@ -6,28 +6,30 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
-
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/rules/version"
 )
 
-const nextRules = consent.NewestRules + 1
+const nextRules = version.NewestRules + 1
 
 // nextVersion returns the rules of a fictitious later version, which has one more policy key.
-func nextVersion() consent.RuleSet {
-	parse := func(document []byte, by consent.Rules) (*consent.Policy, error) {
+func nextVersion() rules.RuleSet {
+	parse := func(document []byte, by version.Rules) (*policy.Policy, error) {
 		if by == nextRules {
 			document = bytes.ReplaceAll(document, []byte("next_key: 1\n"), nil)
 		}
-		return consent.ParsePolicyBy(document, min(by, consent.NewestRules))
+		return rules.ParsePolicyBy(document, min(by, version.NewestRules))
 	}
-	return consent.RuleSet{Newest: nextRules, ParsePolicy: parse}
+	return rules.RuleSet{Newest: nextRules, ParsePolicy: parse}
 }
 
 // nextPolicy returns a policy that only the next version accepts.
-func nextPolicy(tb testing.TB, version int) []byte {
+func nextPolicy(tb testing.TB, number int) []byte {
 	tb.Helper()
-	return append([]byte("next_key: 1\n"), shopPolicy(tb, version)...)
+	return append([]byte("next_key: 1\n"), shopPolicy(tb, number)...)
 }
 
 // TestVersionsApplyAlike checks that two software versions reach the same state from the same log.
@@ -37,7 +39,7 @@ func TestVersionsApplyAlike(t *testing.T) {
 	t.Parallel()
 	older := newFeeder(t, openStore(t, Options{}))
 	older.mustPutPolicy(shopPolicy(t, 1), "")
-	var faults *consent.PolicyError
+	var faults *policy.Error
 	if r := older.putPolicy(nextPolicy(t, 2), ""); !errors.As(r.Err, &faults) {
 		t.Fatalf("putPolicy(key from a newer rules version) = %v, want a PolicyError", r.Err)
 	}
@@ -66,7 +68,7 @@ func TestOlderVersionStopsUntilUpgraded(t *testing.T) {
 	if r := newer.apply(put)[0]; r.Err != nil || r.Policy.Rules != nextRules {
 		t.Fatalf("apply(policy) = %+v, want a policy with rules version %d", r, nextRules)
 	}
-	newer.write(nthKey(1), event(consent.Withdrawn, 0, "newsletter/email"))
+	newer.write(nthKey(1), eventAt(event.Withdrawn, 0, "newsletter/email"))
 
 	o := Options{FS: vfs.NewMem(), Dir: "dir"}
 	s := openStore(t, o)
@@ -93,7 +95,7 @@ func TestOlderVersionStopsUntilUpgraded(t *testing.T) {
 	}
 	closeStore(t, s)
 
-	o.Rules = consent.RuleSet{} // a downgrade must report ErrFormat, not corruption
+	o.Rules = rules.RuleSet{} // a downgrade must report ErrFormat, not corruption
 	if _, err := Open(o); !errors.Is(err, ErrFormat) {
 		t.Errorf("Open(ledger with a policy of a newer rules version) = %v, want ErrFormat", err)
 	}

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -15,29 +16,29 @@ var wrongAnswers = []struct {
 	write            func(*regular)
 }{
 	{"a withdrawn consent returns", "stock", false, func(r *regular) {
-		r.say(r.customer, consent.Granted, "stock", "signup")
-		r.say(r.customer, consent.Withdrawn, "stock", "")
-		r.say(r.address, consent.Granted, "stock", "signup")
+		r.say(r.customer, event.Granted, "stock", "signup")
+		r.say(r.customer, event.Withdrawn, "stock", "")
+		r.say(r.address, event.Granted, "stock", "signup")
 		r.click(70)
 	}},
 	{"a regular visitor can't consent", "stock", true, func(r *regular) {
 		r.click(70)
-		r.say(r.address, consent.Withdrawn, "stock", "")
-		r.say(r.address, consent.Granted, "stock", "signup")
+		r.say(r.address, event.Withdrawn, "stock", "")
+		r.say(r.address, event.Granted, "stock", "signup")
 	}},
 	{"an erased customer orders again", "bills", true, func(r *regular) {
-		r.send(KeyedEvent{r.address, event(consent.Erased, firstStamp-48*hour)})
+		r.send(KeyedEvent{r.address, eventAt(event.Erased, firstStamp-48*hour)})
 		day := r.stamp.Std()
-		sale := consent.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
-		order := consent.Attributes{ContractActive: new(true), LastSale: &sale}
+		sale := event.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
+		order := event.Attributes{ContractActive: new(true), LastSale: &sale}
 		r.send(KeyedEvent{r.address, factsFrom("shop", 0, order)})
 	}},
 	{"the order follows a sync of the erased facts", "bills", true, func(r *regular) {
-		r.send(KeyedEvent{r.address, event(consent.Erased, firstStamp-48*hour)})
+		r.send(KeyedEvent{r.address, eventAt(event.Erased, firstStamp-48*hour)})
 		for _, at := range []consent.Time{firstStamp - 96*hour, firstStamp - 96*hour, r.stamp, r.stamp} {
 			day := at.Std()
-			sale := consent.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
-			order := consent.Attributes{ContractActive: new(true), LastSale: &sale}
+			sale := event.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
+			order := event.Attributes{ContractActive: new(true), LastSale: &sale}
 			r.send(KeyedEvent{r.address, factsFrom("crm", 0, order)})
 		}
 	}},
@@ -67,11 +68,11 @@ func TestErasedOrderStaysErased(t *testing.T) {
 	t.Parallel()
 	r := newRegular(t)
 	day := r.stamp.Std()
-	sale := consent.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
-	order := factsFrom("shop", 0, consent.Attributes{ContractActive: new(true), LastSale: &sale})
+	sale := event.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
+	order := factsFrom("shop", 0, event.Attributes{ContractActive: new(true), LastSale: &sale})
 
 	r.send(KeyedEvent{r.address, order})
-	r.send(KeyedEvent{r.address, event(consent.Erased, 0)})
+	r.send(KeyedEvent{r.address, eventAt(event.Erased, 0)})
 	r.stamp += 48 * hour
 	r.send(KeyedEvent{r.address, order})
 	if r.allows(r.address, "bills") {
@@ -83,17 +84,17 @@ func TestErasedOrderStaysErased(t *testing.T) {
 // before the day of the erasure.
 func TestOrderAfterErasureWithoutTime(t *testing.T) {
 	t.Parallel()
-	order := func(daysAgo consent.Time, reference string) consent.Event {
+	order := func(daysAgo consent.Time, reference string) event.Event {
 		day := (firstStamp - daysAgo*24*hour).Std()
-		sale := consent.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
-		e := factsFrom("shop", 0, consent.Attributes{ContractActive: new(true), LastSale: &sale})
+		sale := event.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
+		e := factsFrom("shop", 0, event.Attributes{ContractActive: new(true), LastSale: &sale})
 		e.Evidence.Reference = reference
 		return e
 	}
 
 	for _, tt := range []struct {
 		name  string
-		order consent.Event
+		order event.Event
 		want  bool
 	}{
 		{"of the same day", order(0, "orders/2"), true},
@@ -104,7 +105,7 @@ func TestOrderAfterErasureWithoutTime(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			r := newRegular(t)
 			r.send(KeyedEvent{r.address, order(9, "orders/1")})
-			r.send(KeyedEvent{r.address, event(consent.Erased, 0)})
+			r.send(KeyedEvent{r.address, eventAt(event.Erased, 0)})
 
 			r.send(KeyedEvent{r.address, tt.order})
 			if got := r.allows(r.address, "bills"); got != tt.want {
@@ -124,16 +125,16 @@ func TestOrderAfterErasureWithoutTime(t *testing.T) {
 func TestOrderAfterErasureWithoutHashes(t *testing.T) {
 	t.Parallel()
 	day := (firstStamp - 9*24*hour).Std()
-	sale := consent.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
-	order := factsFrom("shop", 0, consent.Attributes{ContractActive: new(true), LastSale: &sale})
+	sale := event.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
+	order := factsFrom("shop", 0, event.Attributes{ContractActive: new(true), LastSale: &sale})
 	order.Evidence.Reference = "orders/1"
 
 	for _, isErasedAgain := range []bool{false, true} {
 		r := newRegular(t)
 		r.send(KeyedEvent{r.address, order})
-		r.send(KeyedEvent{r.address, event(consent.Erased, r.stamp+second)})
+		r.send(KeyedEvent{r.address, eventAt(event.Erased, r.stamp+second)})
 		if isErasedAgain {
-			r.send(KeyedEvent{r.address, event(consent.Erased, 0)})
+			r.send(KeyedEvent{r.address, eventAt(event.Erased, 0)})
 		}
 
 		r.send(KeyedEvent{r.address, order})

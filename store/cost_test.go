@@ -11,6 +11,9 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/consentd/consentd/store/internal/lengthbound"
@@ -21,27 +24,27 @@ import (
 // limits.
 type longID struct {
 	*feeder
-	last consent.Event // a recent event in the history
+	last event.Event // a recent event in the history
 }
 
 // historyKinds lists generators of long histories. Each returns the i-th event with the given
 // timestamp.
-var historyKinds = map[string]func(i int, at consent.Time) consent.Event{
-	"equal withdrawals": func(_ int, at consent.Time) consent.Event {
-		return event(consent.Withdrawn, at, "newsletter/email")
+var historyKinds = map[string]func(i int, at consent.Time) event.Event{
+	"equal withdrawals": func(_ int, at consent.Time) event.Event {
+		return eventAt(event.Withdrawn, at, "newsletter/email")
 	},
-	"withdrawals in turns": func(i int, at consent.Time) consent.Event {
-		return event(consent.Withdrawn, at, benchPermissions[i%2])
+	"withdrawals in turns": func(i int, at consent.Time) event.Event {
+		return eventAt(event.Withdrawn, at, benchPermissions[i%2])
 	},
-	"uses": func(i int, at consent.Time) consent.Event {
-		e := event(consent.Used, at, "newsletter/email")
+	"uses": func(i int, at consent.Time) event.Event {
+		e := eventAt(event.Used, at, "newsletter/email")
 		e.Evidence.Reference = fmt.Sprint("mail-", i)
 		return e
 	},
 	"consents": form,
 }
 
-func form(i int, at consent.Time) consent.Event {
+func form(i int, at consent.Time) event.Event {
 	e := granted(at, "newsletter/email")
 	e.Evidence.Reference = fmt.Sprint("form-of-", i)
 	return e
@@ -54,7 +57,7 @@ func newLongID(tb testing.TB, o Options, kind string, events int, number uint64)
 	l.mustPutPolicy(shopPolicy(tb, 1), "")
 	l.apply(l.command(nthKey(1), granted(0, "newsletter/email")))
 	for written := 0; written < events; {
-		batch := make([]consent.Event, min(events-written, 999))
+		batch := make([]event.Event, min(events-written, 999))
 		for i := range batch {
 			batch[i] = historyKinds[kind](written+i, l.stamp+1+consent.Time(i))
 		}
@@ -68,7 +71,7 @@ func newLongID(tb testing.TB, o Options, kind string, events int, number uint64)
 
 // limit returns a command as the leader would propose it.
 func (l *longID) limit(c Command) (Command, error) {
-	c.Rules = consent.NewestRules
+	c.Rules = version.NewestRules
 	load, err := l.store.EstimateCost(&c)
 	if err == nil && load.ReadsLong {
 		c.Write, err = l.store.FitToBudget(c, load, l.stamp+second)
@@ -92,18 +95,18 @@ var longCommands = map[string]func(l *longID) Command{
 		return l.command(nthKey(1), form(-2, firstStamp))
 	},
 	"late withdrawal": func(l *longID) Command {
-		return l.command(nthKey(1), event(consent.Withdrawn, firstStamp, "newsletter/email"))
+		return l.command(nthKey(1), eventAt(event.Withdrawn, firstStamp, "newsletter/email"))
 	},
 	"late withdrawals": func(l *longID) Command {
-		late := make([]consent.Event, 500)
+		late := make([]event.Event, 500)
 		for i := range late {
-			late[i] = event(consent.Withdrawn, firstStamp-consent.Time(i), "newsletter/email")
+			late[i] = eventAt(event.Withdrawn, firstStamp-consent.Time(i), "newsletter/email")
 		}
 		return l.command(nthKey(1), late...)
 	},
 	"opt-outs of two kinds": func(l *longID) Command {
-		return l.command(nthKey(1), event(consent.Suppressed, 0), event(consent.Erased, 0),
-			event(consent.Withdrawn, 0, "newsletter/email"))
+		return l.command(nthKey(1), eventAt(event.Suppressed, 0), eventAt(event.Erased, 0),
+			eventAt(event.Withdrawn, 0, "newsletter/email"))
 	},
 	"retraction": func(l *longID) Command {
 		return l.command(nthKey(1), retractionOf(0, l.last))
@@ -113,7 +116,7 @@ var longCommands = map[string]func(l *longID) Command{
 		c.Write.Events = linkEvents(0, nthKey(1), nthKey(2))
 		return c
 	},
-	"erasure": func(l *longID) Command { return l.command(nthKey(1), event(consent.Erased, 0)) },
+	"erasure": func(l *longID) Command { return l.command(nthKey(1), eventAt(event.Erased, 0)) },
 	"undo": func(*longID) Command {
 		return Command{Import: &ImportCommand{
 			Tenant: testTenant, Number: 1, Subjects: []Key{nthKey(1)},
@@ -139,7 +142,7 @@ func TestFitToBudget(t *testing.T) {
 	}
 	check("late consent", nil, true)
 	check("late withdrawal", nil, true)
-	l.apply(l.command(nthKey(1), event(consent.Suppressed, 0)))
+	l.apply(l.command(nthKey(1), eventAt(event.Suppressed, 0)))
 	check("late consent", consent.ErrLongHistory, true)
 	check("retraction", consent.ErrLongHistory, true)
 	check("late withdrawal", nil, false)
@@ -147,7 +150,7 @@ func TestFitToBudget(t *testing.T) {
 		check(name, nil, true)
 	}
 
-	late := event(consent.Suppressed, firstStamp)
+	late := eventAt(event.Suppressed, firstStamp)
 	l.write(nthKey(2), granted(0, "newsletter/email"))
 	c := l.command(nthKey(1), late)
 	c.Write.Events = append(c.Write.Events, KeyedEvent{nthKey(2), late},
@@ -191,15 +194,15 @@ func TestFitWhileSummarizing(t *testing.T) {
 func TestDenialsFromArrival(t *testing.T) {
 	t.Parallel()
 	void := form(-1, 0)
-	void.Evidence.Method = consent.MethodPreTicked
-	for _, denial := range []consent.Event{
-		void, event(consent.Erased, 0), event(consent.Withdrawn, firstStamp, "newsletter/email"),
+	void.Evidence.Method = event.MethodPreTicked
+	for _, denial := range []event.Event{
+		void, eventAt(event.Erased, 0), eventAt(event.Withdrawn, firstStamp, "newsletter/email"),
 	} {
 		l := newLongID(t, Options{erasedAtOnce: 10}, "uses", countedFrom, 0)
-		c := l.command(nthKey(1), denial, event(consent.Refused, 0, "games"), denial, denial)
+		c := l.command(nthKey(1), denial, eventAt(event.Refused, 0, "games"), denial, denial)
 		c.Write = c.Write.WithArrivalTimes(Cost{Long: map[Key]bool{nthKey(1): true}})
 		l.apply(c)
-		if l.store.lastHistoryRead.Load() != nil || l.consent("newsletter/email").State == consent.StateGiven {
+		if l.store.lastHistoryRead.Load() != nil || l.consent("newsletter/email").State == rules.StateGiven {
 			t.Errorf("apply(%+v) read the history or left the consent in StateGiven, want neither",
 				denial)
 		}
@@ -211,9 +214,9 @@ func TestDenialsFromArrival(t *testing.T) {
 func TestDenialsOfOneCall(t *testing.T) {
 	t.Parallel()
 	l := newLongID(t, Options{}, "uses", 300, 0)
-	var denials []consent.Event
+	var denials []event.Event
 	for i := range 20 {
-		denials = append(denials, event(consent.Withdrawn, 0, fmt.Sprint("purpose-", i)))
+		denials = append(denials, eventAt(event.Withdrawn, 0, fmt.Sprint("purpose-", i)))
 	}
 	r := l.apply(l.command(nthKey(1), denials...))[0]
 	if newest := l.record(nthKey(1)).Newest(); newest != r.Stamp {
@@ -262,7 +265,7 @@ func TestFitManyEvents(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	l := newLongID(t, Options{}, "consents", 1000, 1)
-	late := make([]consent.Event, 500)
+	late := make([]event.Event, 500)
 	for i := range late {
 		late[i] = form(-i, firstStamp-consent.Time(i))
 	}
@@ -345,10 +348,10 @@ func TestFormerLinkIsReadOnce(t *testing.T) {
 	t.Parallel()
 	l := newLongID(t, Options{}, "uses", 2*minSummarized, 0)
 	l.apply(longCommands["link"](l))
-	l.apply(l.command(nthKey(1), event(consent.Unlinked, 0)))
+	l.apply(l.command(nthKey(1), eventAt(event.Unlinked, 0)))
 	for i := range 3 {
-		l.apply(l.command(nthKey(1), event(consent.Withdrawn, 0)))
-		l.apply(l.command(nthKey(2), event(consent.Withdrawn, 0)))
+		l.apply(l.command(nthKey(1), eventAt(event.Withdrawn, 0)))
+		l.apply(l.command(nthKey(2), eventAt(event.Withdrawn, 0)))
 		if read := l.store.lastHistoryRead.Load(); i > 0 && read != nil {
 			t.Errorf("write %d read the history of %x, want no history read", i, *read)
 		}
@@ -415,7 +418,7 @@ func TestUseFoldsNoHistory(t *testing.T) {
 	for reference, want := range map[string]bool{"another mail": false, "form-1": true} {
 		l := newLongID(t, Options{}, "uses", 2*minSummarized, 0)
 		l.store.state.Load().histories.forget(nthKey(1))
-		use := event(consent.Used, 0, "newsletter/email")
+		use := eventAt(event.Used, 0, "newsletter/email")
 		use.Evidence.Reference = reference
 		l.apply(l.command(nthKey(1), use))
 		if isLoaded := l.store.lastHistoryRead.Load() != nil; isLoaded != want {
@@ -438,7 +441,7 @@ func TestRepeatedRejectionReadsNoHistory(t *testing.T) {
 		t.Fatalf("FitToBudget(late consent) = %v, want ErrLongHistory", err)
 	}
 
-	txn, err := l.store.beginDryRun(l.stamp, consent.NewestRules)
+	txn, err := l.store.beginDryRun(l.stamp, version.NewestRules)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
-
 	"github.com/google/go-cmp/cmp"
 )
 
@@ -32,9 +32,9 @@ func TestErasedRecordIsLikeHistory(t *testing.T) {
 	const email, post = "newsletter/email", "newsletter/post"
 	var (
 		original    = granted(firstStamp-2*hour, email)
-		objection   = event(consent.Objected, firstStamp-minute, post)
-		erasure     = event(consent.Erased, 0)
-		lateErasure = event(consent.Erased, firstStamp-hour)
+		objection   = eventAt(event.Objected, firstStamp-minute, post)
+		erasure     = eventAt(event.Erased, 0)
+		lateErasure = eventAt(event.Erased, firstStamp-hour)
 	)
 
 	withoutReference := granted(0, email)
@@ -42,7 +42,7 @@ func TestErasedRecordIsLikeHistory(t *testing.T) {
 	ignored := granted(firstStamp, post)
 	ignored.Undated = true
 
-	for name, events := range map[string][]consent.Event{
+	for name, events := range map[string][]event.Event{
 		"a form without a time":           {granted(0, email), erasure},
 		"a consent without a reference":   {withoutReference, erasure},
 		"a form with a later replay":      {original, granted(0, email), lateErasure},
@@ -59,7 +59,7 @@ func TestErasedRecordIsLikeHistory(t *testing.T) {
 
 				// Each additional log entry advances the incremental erasure by one step.
 				for range events {
-					f.mustApply(f.command(nthKey(2), event(consent.Objected, 0)))
+					f.mustApply(f.command(nthKey(2), eventAt(event.Objected, 0)))
 				}
 				f.checkLikeHistory(nthKey(1))
 			})
@@ -76,10 +76,10 @@ func TestErasedReplayKeepsFirstTime(t *testing.T) {
 	f, write := newLinkFeeder(t)
 
 	write(KeyedEvent{customer, granted(firstStamp-hour, email)})
-	write(KeyedEvent{customer, event(consent.Erased, 0)})
+	write(KeyedEvent{customer, eventAt(event.Erased, 0)})
 	write(linkEvents(0, customer, address)...)
 	write(KeyedEvent{address, granted(0, email)})
-	write(KeyedEvent{address, event(consent.Erased, 0)})
+	write(KeyedEvent{address, eventAt(event.Erased, 0)})
 	f.checkLikeHistory(address)
 }
 
@@ -102,9 +102,9 @@ func TestSecondRestoreKeepsForms(t *testing.T) {
 				f.replaceKeeping(t, epoch+1, backup)
 			}
 
-			optOut := event(consent.Withdrawn, firstStamp-hour, email)
+			optOut := eventAt(event.Withdrawn, firstStamp-hour, email)
 			f.mustApply(f.command(anna, optOut, granted(0, email)))
-			if state := f.consent(email).State; state != consent.StateWithdrawn {
+			if state := f.consent(email).State; state != rules.StateWithdrawn {
 				t.Errorf("consent state after the replay = %v, want StateWithdrawn", state)
 			}
 			f.checkLikeHistory(anna)

@@ -4,7 +4,8 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -30,7 +31,7 @@ func TestIncrementalErasureWithFormerLink(t *testing.T) {
 	t.Parallel()
 	l := newLongID(t, Options{erasedAtOnce: 100}, "uses", 200, 0)
 	l.apply(l.mustLimit(longCommands["link"](l)))
-	l.apply(l.mustLimit(l.command(nthKey(1), event(consent.Unlinked, 0))))
+	l.apply(l.mustLimit(l.command(nthKey(1), eventAt(event.Unlinked, 0))))
 	l.apply(l.mustLimit(longCommands["erasure"](l)))
 	steps := 0
 	for ; l.store.NextDue() <= l.stamp; steps++ {
@@ -51,14 +52,14 @@ func TestIncrementalErasureKeepsGuardianRefusal(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{erasedAtOnce: 1}))
 	f.mustPutPolicy(shopPolicy(t, 1), "")
-	bare := consent.Event{
-		Kind: consent.AttributesSet, OccurredAt: f.stamp - hour,
-		Attributes: consent.Attributes{GuardianAuthorised: new(false)},
+	bare := event.Event{
+		Kind: event.AttributesSet, OccurredAt: f.stamp - hour,
+		Attributes: event.Attributes{GuardianAuthorised: new(false)},
 	}
 	full, confirmed := bare, granted(0, "newsletter/email")
-	full.Attributes.Country, confirmed.Kind = new("DE"), consent.Confirmed
-	for _, e := range []consent.Event{
-		bare, retractionOf(0, bare), full, event(consent.Erased, 0), event(consent.Unsuppressed, 0),
+	full.Attributes.Country, confirmed.Kind = new("DE"), event.Confirmed
+	for _, e := range []event.Event{
+		bare, retractionOf(0, bare), full, eventAt(event.Erased, 0), eventAt(event.Unsuppressed, 0),
 		granted(0, "newsletter/email"), confirmed,
 	} {
 		f.apply(f.command(nthKey(1), e))
@@ -67,7 +68,7 @@ func TestIncrementalErasureKeepsGuardianRefusal(t *testing.T) {
 		}
 	}
 	p := f.store.Head().Tenants[testTenant].Policy.Permission("newsletter/email")
-	if d := consent.Decide(p, f.record(nthKey(1)), consent.Question{}, f.stamp); d.Allowed {
+	if d := rules.Decide(p, f.record(nthKey(1)), rules.Question{}, f.stamp); d.Allowed {
 		t.Errorf("Decide() after a guardian's refusal and an erasure = ALLOW %v, want DENY",
 			d.Reason)
 	}

@@ -3,7 +3,7 @@ package store
 import (
 	"slices"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // eventArena decodes events into memory that is reused after reset. It speeds up scans of a
@@ -11,9 +11,9 @@ import (
 // value that it was decoded from.
 type eventArena struct {
 	stored []storedEvent
-	events []consent.Event // backs the event pointers in stored
+	events []event.Event // backs the event pointers in stored
 
-	decoder    consent.EventDecoder
+	decoder    event.EventDecoder
 	recordings []recording // backing array for each stored[i].recordings
 	caller     string      // last caller name, reused to avoid an allocation
 }

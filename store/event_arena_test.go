@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/google/go-cmp/cmp"
 )
 
@@ -12,7 +12,7 @@ import (
 // even when it reuses memory from earlier events.
 func FuzzBorrowedEvents(f *testing.F) {
 	key := eventKey(nil, nthKey(1), eventPosition{at: firstStamp})
-	valueOf := func(e consent.Event, caller string, recordings ...recording) []byte {
+	valueOf := func(e event.Event, caller string, recordings ...recording) []byte {
 		stored := storedEvent{event: &e, caller: caller, recordings: recordings}
 		return appendEventValue(nil, &stored)
 	}
@@ -23,8 +23,8 @@ func FuzzBorrowedEvents(f *testing.F) {
 	f.Add(key[1:], full)
 	f.Add(key, full[:len(full)-1])
 	f.Add(key, []byte{})
-	f.Add(key, valueOf(event(consent.Withdrawn, firstStamp), ""))
-	f.Add(key, valueOf(event(consent.Withdrawn, firstStamp), "", recording{row: 1}))
+	f.Add(key, valueOf(eventAt(event.Withdrawn, firstStamp), ""))
+	f.Add(key, valueOf(eventAt(event.Withdrawn, firstStamp), "", recording{row: 1}))
 	f.Add(key, valueOf(granted(firstStamp, "bills"), "", first, first.replayedBy(6, false)))
 	f.Add(key, valueOf(granted(firstStamp, "bills"), "shop", first, recording{at: firstStamp}))
 

@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // An event normally applies from the caller's timestamp. The store assigns a timestamp if that one
@@ -17,21 +19,21 @@ type eventDater struct {
 	key     Key
 	subject *pendingSubject
 
-	event      *consent.Event
+	event      *event.Event
 	sentAt     consent.Time // the caller's timestamp, or 0
 	isImported bool
 }
 
 // date sets the event's time. names is the tenant's name table.
-func (d *eventDater) date(names *consent.Names) {
-	event := d.event
-	blocksFromArrival := event.OccurredAt == 0 && event.IsDenial()
+func (d *eventDater) date(names *event.Names) {
+	ev := d.event
+	blocksFromArrival := ev.OccurredAt == 0 && ev.IsDenial()
 
 	// Clear MovedBy, which a live import may have set, if setTime replaces the timestamp.
-	movedTo := event.OccurredAt
+	movedTo := ev.OccurredAt
 	d.setTime()
-	if event.OccurredAt != movedTo {
-		event.MovedBy = 0
+	if ev.OccurredAt != movedTo {
+		ev.MovedBy = 0
 	}
 
 	if !d.isImported { // imported events keep their timestamps
@@ -42,49 +44,49 @@ func (d *eventDater) date(names *consent.Names) {
 	// timestamp. Moving it later is safe because it denies at least as much, whereas a moved
 	// consent could override an opt-out.
 	if blocksFromArrival && d.needsLaterTime() {
-		event.OccurredAt = d.subject.record.Newest() + 1
+		ev.OccurredAt = d.subject.record.Newest() + 1
 	}
 }
 
 // setTime ensures that the event has a valid timestamp. An event without one is placed after all
 // events that earlier log entries recorded for the subject and its linked ids.
 func (d *eventDater) setTime() {
-	txn, s, event := d.txn, d.subject, d.event
+	txn, s, ev := d.txn, d.subject, d.event
 	now := txn.now
 
 	// Pick a time after the newest event of the subject and its linked ids, which a fast clock may
 	// have dated ahead of the cluster time. This isn't needed if the log entry carries no cluster
 	// time: txn.now is then the entry's own timestamp, which is later than all events.
-	if txn.clocked && (event.OccurredAt < consent.MinTime || event.OccurredAt > now) {
-		event.OccurredAt = 0
+	if txn.clocked && (ev.OccurredAt < event.MinTime || ev.OccurredAt > now) {
+		ev.OccurredAt = 0
 		now = max(now, s.before.Newest()+1)
 		for _, other := range othersInGroup(txn, s) {
 			now = max(now, other.before.Newest()+1)
 		}
 	}
-	*event = event.Clamped(now)
+	*ev = ev.Clamped(now)
 }
 
 // correctSlowClock advances an opt-out to the time of a consent that it may really have followed,
 // including consents under linked ids. For example, Anna consents at 12:00:05 and immediately
 // unsubscribes through a system whose clock reads 12:00:01.
-func (d *eventDater) correctSlowClock(names *consent.Names) {
-	txn, s, event := d.txn, d.subject, d.event
-	if !event.IsDenial() {
+func (d *eventDater) correctSlowClock(names *event.Names) {
+	txn, s, ev := d.txn, d.subject, d.event
+	if !ev.IsDenial() {
 		return
 	}
 
-	corrected := event.CorrectClockSkew(s.record, names, txn.now).OccurredAt
+	corrected := rules.CorrectClockSkew(*ev, s.record, names, txn.now).OccurredAt
 	for _, other := range othersInGroup(txn, s) {
-		corrected = max(corrected, event.CorrectClockSkew(other.record, names, txn.now).OccurredAt)
+		corrected = max(corrected, rules.CorrectClockSkew(*ev, other.record, names, txn.now).OccurredAt)
 	}
 
 	// MovedBy preserves the caller's original timestamp.
-	if event.MayHaveSlowClock(txn.now) {
-		event.Live = true
-		event.MovedBy = corrected - event.OccurredAt
+	if ev.MayHaveSlowClock(txn.now) {
+		ev.Live = true
+		ev.MovedBy = corrected - ev.OccurredAt
 	}
-	event.OccurredAt = corrected
+	ev.OccurredAt = corrected
 }
 
 // needsLaterTime reports whether a blocking event without a timestamp must be moved after another
@@ -94,7 +96,7 @@ func (d *eventDater) correctSlowClock(names *consent.Names) {
 // retraction would cancel both. In a long history, distinct events get different times too, as an
 // optimization: an event that sorts last can be applied without rereading the history.
 func (d *eventDater) needsLaterTime() bool {
-	s, event := d.subject, d.event
+	s, ev := d.subject, d.event
 
 	// Estimate the cost of rebuilding the record from its history. Each event in this log entry
 	// counts tenfold, because each may trigger a rebuild. Skip counting the stored events if the
@@ -106,16 +108,16 @@ func (d *eventDater) needsLaterTime() bool {
 
 	// An event with Undated set requires reading the history even if it sorts last, so a later time
 	// would save nothing.
-	followsAny := !event.Undated && weight >= countedFrom
+	followsAny := !ev.Undated && weight >= countedFrom
 
 	return slices.ContainsFunc(s.changes, func(change eventChange) bool {
 		other := change.event.event
 
 		// At equal timestamps, blocking events are already folded after non-blocking ones.
-		if other.OccurredAt != event.OccurredAt || !other.IsDenial() {
+		if other.OccurredAt != ev.OccurredAt || !other.IsDenial() {
 			return false
 		}
-		return followsAny || (!d.isImported && other.ID() == event.ID())
+		return followsAny || (!d.isImported && other.ID() == ev.ID())
 	})
 }
 
@@ -126,25 +128,25 @@ func (d *eventDater) needsLaterTime() bool {
 // It reports whether it found and stored an earlier time from a linked id. That time also applies
 // to the subject's other events with the same evidence.
 func (d *eventDater) dateReplay() (isEarlier bool) {
-	txn, key, s, event := d.txn, d.key, d.subject, d.event
-	event.Stamped = event.Stamped || d.sentAt == 0
+	txn, key, s, ev := d.txn, d.key, d.subject, d.event
+	ev.Stamped = ev.Stamped || d.sentAt == 0
 
 	// The event may be a replay of one whose timestamp was in the future when it first arrived.
 	// This matters only if it can grant a permission, and so override an opt-out. The earliest
 	// releases didn't check for this: see recordsReplays.
-	if !event.Stamped && event.MayAllow() && !recordsReplays(txn.rules) {
+	if !ev.Stamped && ev.MayAllow() && !recordsReplays(txn.rules) {
 		d.dateReplayOfFutureEvent()
 	}
 
 	// Only an event without its own timestamp (Stamped) can replay an event under a linked id.
-	if !event.Stamped || !event.IsReplayable() || s.links == nil {
+	if !ev.Stamped || !ev.IsReplayable() || s.links == nil {
 		return false
 	}
 
 	// Example: Anna consents under her address, and opts out. The CRM then replays the consent
 	// under her customer number, without a timestamp. The replay is backdated to the original, so
 	// the opt-out still wins.
-	for _, submission := range event.SplitByPermission() {
+	for _, submission := range ev.SplitByPermission() {
 		first := d.earliestInGroup(&submission)
 		noted := txn.erasedAt(key, s)(&submission)
 
@@ -163,12 +165,12 @@ func (d *eventDater) dateReplay() (isEarlier bool) {
 // assigned to the original. For example, a consent sent on Monday with Friday's date applies from
 // Monday. If it is replayed on Saturday, it must not override an opt-out from Tuesday.
 func (d *eventDater) dateReplayOfFutureEvent() {
-	txn, key, s, event := d.txn, d.key, d.subject, d.event
+	txn, key, s, ev := d.txn, d.key, d.subject, d.event
 
 	// Stored times are looked up by evidence, so build a synthetic reference from the id of the
 	// event as the caller sent it. The prefix is invalid UTF-8, so it can't collide with a caller's
 	// reference.
-	asSent := *event
+	asSent := *ev
 	asSent.OccurredAt = d.sentAt
 	id := asSent.ID()
 	asSent.Evidence.Reference = "\xff" + string(id[:])
@@ -177,36 +179,36 @@ func (d *eventDater) dateReplayOfFutureEvent() {
 	// time for future replays, but only if it differs from the one that the caller sent. If it
 	// doesn't, a replay already has the right time.
 	if first := txn.erasedAt(key, s)(&asSent); first != 0 {
-		event.OccurredAt = first
-		event.Stamped = true
-	} else if isAhead := event.OccurredAt != d.sentAt; isAhead {
+		ev.OccurredAt = first
+		ev.Stamped = true
+	} else if isAhead := ev.OccurredAt != d.sentAt; isAhead {
 		hash := txn.state.pseudonyms.hashEvidence(key, &asSent)
-		s.keepEvidence(hash, event.OccurredAt, txn.recordedAt)
+		s.keepEvidence(hash, ev.OccurredAt, txn.recordedAt)
 	}
 }
 
 // earliestInGroup returns the earliest time that the same event has under any of the subject's
 // linked ids, or the event's own time if that is earlier.
-func (d *eventDater) earliestInGroup(event *consent.Event) consent.Time {
+func (d *eventDater) earliestInGroup(ev *event.Event) consent.Time {
 	txn, s := d.txn, d.subject
 
 	// Skip the history search for consents and confirmations. Their replays are backdated later,
-	// when the linked ids' records are merged: see consent.LinkedID.Served.
-	needsHistory := event.Kind != consent.Granted && event.Kind != consent.Confirmed
+	// when the linked ids' records are merged: see rules.LinkedID.Served.
+	needsHistory := ev.Kind != event.Granted && ev.Kind != event.Confirmed
 
-	first := event.OccurredAt
+	first := ev.OccurredAt
 	for i, other := range othersInGroup(txn, s) {
 		key := s.links.others[i].Key
 		if needsHistory {
 			txn.loadHistory(key, other)
 			for j := range other.history {
-				if original := other.history[j].event; event.IsReplayOf(original) {
+				if original := other.history[j].event; rules.IsReplayOf(ev, original) {
 					first = min(first, original.OccurredAt)
 				}
 			}
 		}
 
-		if erased := txn.erasedAt(key, other)(event); erased != 0 {
+		if erased := txn.erasedAt(key, other)(ev); erased != 0 {
 			first = min(first, erased)
 		}
 	}
@@ -215,9 +217,9 @@ func (d *eventDater) earliestInGroup(event *consent.Event) consent.Time {
 
 // makeDistinctFromRetracted changes the time of a blocking event until it equals no retracted
 // event. Otherwise the old retraction would cancel the new event too.
-func makeDistinctFromRetracted(blocking *consent.Event, history []consent.Event) {
-	retracted := map[consent.EventID]bool{}
-	for i, by := range consent.Retractions(history) {
+func makeDistinctFromRetracted(blocking *event.Event, history []event.Event) {
+	retracted := map[event.ID]bool{}
+	for i, by := range rules.Retractions(history) {
 		if by >= 0 && history[i].Kind == blocking.Kind {
 			retracted[history[i].ID()] = true
 		}

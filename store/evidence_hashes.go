@@ -9,6 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/codec"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // An erasure removes the evidence of consents, and a restore loses the consents since the backup.
@@ -32,8 +34,8 @@ const evidenceText = "consentd evidence, version 1"
 const formText = "consentd evidence, version 2"
 
 // hashForm returns the keyed hash of an event's subject, kind, permission and reference. An event
-// with several permissions must be split first: see consent.Event.SplitByPermission.
-func (p Pseudonymizer) hashForm(subject Key, e *consent.Event) Key {
+// with several permissions must be split first: see event.Event.SplitByPermission.
+func (p Pseudonymizer) hashForm(subject Key, e *event.Event) Key {
 	var buf [usualIDBytes]byte
 	text := append(appendKey(append(buf[:0], formText...), subject), byte(e.Kind))
 	text = appendBytes(text, []byte(e.FormPermission()))
@@ -41,7 +43,7 @@ func (p Pseudonymizer) hashForm(subject Key, e *consent.Event) Key {
 }
 
 // hashEvidence returns the keyed hash of an event's kind, method, source and reference.
-func (p Pseudonymizer) hashEvidence(subject Key, e *consent.Event) Key {
+func (p Pseudonymizer) hashEvidence(subject Key, e *event.Event) Key {
 	var buf [usualIDBytes]byte
 	text := appendKey(append(buf[:0], evidenceText...), subject)
 	text = append(text, byte(e.Kind), byte(e.Evidence.Method))
@@ -49,7 +51,7 @@ func (p Pseudonymizer) hashEvidence(subject Key, e *consent.Event) Key {
 	return p.hash(appendBytes(text, []byte(e.Evidence.Reference)))
 }
 
-// formEvidence converts the 16-bit hash of an erased consent (see consent.ErasedForm) to a Key, so
+// formEvidence converts the 16-bit hash of an erased consent (see rules.ErasedForm) to a Key, so
 // that it can be stored alongside the full 128-bit evidence hashes. The Key's first word is zero,
 // which distinguishes it from those hashes.
 func formEvidence(hash uint16) Key { return Key{0, uint64(hash)} }
@@ -57,14 +59,14 @@ func formEvidence(hash uint16) Key { return Key{0, uint64(hash)} }
 // isFormEvidence reports whether key was produced by formEvidence.
 func isFormEvidence(key Key) bool { return key[0] == 0 }
 
-// erasedAt implements consent.FoldContext.Erased: the returned function looks up the earliest time
+// erasedAt implements rules.FoldContext.Erased: the returned function looks up the earliest time
 // of an erased event with the same evidence, or zero.
-func (txn *entryTxn) erasedAt(subject Key, s *pendingSubject) func(*consent.Event) consent.Time {
-	return func(event *consent.Event) (first consent.Time) {
+func (txn *entryTxn) erasedAt(subject Key, s *pendingSubject) func(*event.Event) consent.Time {
+	return func(ev *event.Event) (first consent.Time) {
 		if len(s.newHashes) == 0 && !txn.hasHashes(subject, s) {
 			return 0
 		}
-		return txn.state.pseudonyms.firstErased(subject, event,
+		return txn.state.pseudonyms.firstErased(subject, ev,
 			func(hash Key) consent.Time { return txn.evidence(subject, s, hash) })
 	}
 }
@@ -73,15 +75,15 @@ func (txn *entryTxn) erasedAt(subject Key, s *pendingSubject) func(*consent.Even
 // It tries both hashForm and hashEvidence, which early releases used. The old hashes can't be
 // migrated, because their events are gone.
 func (p Pseudonymizer) firstErased(
-	subject Key, event *consent.Event, timeOf func(hash Key) consent.Time,
+	subject Key, ev *event.Event, timeOf func(hash Key) consent.Time,
 ) consent.Time {
-	return earliest(timeOf(p.hashForm(subject, event)), timeOf(p.hashEvidence(subject, event)))
+	return earliest(timeOf(p.hashForm(subject, ev)), timeOf(p.hashEvidence(subject, ev)))
 }
 
-// erasedForms implements consent.FoldContext.ErasedForms: the returned function lists the 16-bit
+// erasedForms implements rules.FoldContext.ErasedForms: the returned function lists the 16-bit
 // hashes of the subject's erased consents, each with its earliest time.
-func (txn *entryTxn) erasedForms(subject Key, s *pendingSubject) func() []consent.ErasedForm {
-	return func() []consent.ErasedForm {
+func (txn *entryTxn) erasedForms(subject Key, s *pendingSubject) func() []rules.ErasedForm {
+	return func() []rules.ErasedForm {
 		if len(s.newHashes) == 0 && !txn.hasHashes(subject, s) {
 			return nil
 		}
@@ -110,10 +112,10 @@ func (txn *entryTxn) erasedForms(subject Key, s *pendingSubject) func() []consen
 }
 
 // formList converts a map from formEvidence keys to timestamps into a list sorted by hash.
-func formList(firsts map[Key]consent.Time) (list []consent.ErasedForm) {
+func formList(firsts map[Key]consent.Time) (list []rules.ErasedForm) {
 	for _, key := range slices.SortedFunc(maps.Keys(firsts), compareKeys) {
 		hash := uint16(key[1])
-		list = append(list, consent.ErasedForm{Hash: hash, At: firsts[key]})
+		list = append(list, rules.ErasedForm{Hash: hash, At: firsts[key]})
 	}
 	return list
 }
@@ -171,12 +173,12 @@ func hasHashesIn(from pebble.Reader, subject Key) (found bool, err error) {
 
 // keepHashes stores hashes of a removed event, so that later replays of it can be recognized.
 func keepHashes(
-	txn *entryTxn, key Key, s *pendingSubject, event *consent.Event, why consent.Removal,
+	txn *entryTxn, key Key, s *pendingSubject, ev *event.Event, why rules.Removal,
 	recorded consent.Time,
 ) {
-	keepSubmissionHashes(txn, key, s, event, recorded)
+	keepSubmissionHashes(txn, key, s, ev, recorded)
 
-	for _, trace := range event.Traces(why) {
+	for _, trace := range rules.Traces(ev, why) {
 		hash := txn.state.pseudonyms.hashForm(key, &trace)
 
 		// Keep the earliest time for each hash, because replays are backdated to their original.
@@ -187,45 +189,45 @@ func keepHashes(
 }
 
 // retractionTargets is the set of event ids that a history's retractions refer to.
-type retractionTargets map[consent.EventID]bool
+type retractionTargets map[event.ID]bool
 
 func retractionsIn(history []storedEvent) retractionTargets {
 	named := retractionTargets{}
 	for i := range history {
-		if event := history[i].event; event.Kind == consent.Retracted {
-			named[event.Retraction.Of] = true
+		if ev := history[i].event; ev.Kind == event.Retracted {
+			named[ev.Retraction.Of] = true
 		}
 	}
 	return named
 }
 
-func (n retractionTargets) has(event *consent.Event) bool { return len(n) > 0 && n[event.ID()] }
+func (n retractionTargets) has(ev *event.Event) bool { return len(n) > 0 && n[ev.ID()] }
 
 // eraseEvidence replaces an erased event's evidence with its hash.
 func eraseEvidence(
-	txn *entryTxn, subject Key, s *pendingSubject, event *consent.Event, named retractionTargets,
+	txn *entryTxn, subject Key, s *pendingSubject, ev *event.Event, named retractionTargets,
 ) {
-	why := consent.Removal{IsErasure: true, HasRetraction: named.has(event)}
-	keepHashes(txn, subject, s, event, why, txn.recordedAt)
+	why := rules.Removal{IsErasure: true, HasRetraction: named.has(ev)}
+	keepHashes(txn, subject, s, ev, why, txn.recordedAt)
 }
 
 // keepSubmissionHashes stores hashes of a removed event, for each of its permissions, so that
 // replays of it can be detected. It never overwrites an earlier timestamp.
 func keepSubmissionHashes(
-	txn *entryTxn, subject Key, s *pendingSubject, event *consent.Event, recorded consent.Time,
+	txn *entryTxn, subject Key, s *pendingSubject, ev *event.Event, recorded consent.Time,
 ) {
-	var added []consent.ErasedForm
+	var added []rules.ErasedForm
 	keepForm := func(hash uint16, at consent.Time) {
 		if hash == 0 {
 			return
 		}
 		if first := txn.evidence(subject, s, formEvidence(hash)); first == 0 || first > at {
 			s.keepEvidence(formEvidence(hash), at, recorded)
-			added = append(added, consent.ErasedForm{Hash: hash, At: at})
+			added = append(added, rules.ErasedForm{Hash: hash, At: at})
 		}
 	}
 
-	for _, submission := range event.ReplayableParts() {
+	for _, submission := range ev.ReplayableParts() {
 		at := submission.OccurredAt
 		if first := txn.erasedAt(subject, s)(&submission); first == 0 || first > at {
 			s.keepEvidence(txn.state.pseudonyms.hashForm(subject, &submission), at, recorded)
@@ -237,10 +239,10 @@ func keepSubmissionHashes(
 
 		// Records use 16-bit hashes to recognize replays under linked ids. The hash is zero unless
 		// the event is a consent with a reference.
-		keepForm(submission.FormHash(), at)
+		keepForm(rules.FormHash(&submission), at)
 
-		if event.Kind == consent.Granted {
-			keepForm(submission.UndatedFormHash(), submission.OccurredAt)
+		if ev.Kind == event.Granted {
+			keepForm(rules.UndatedFormHash(&submission), submission.OccurredAt)
 		}
 	}
 	if len(added) == 0 {
@@ -248,9 +250,9 @@ func keepSubmissionHashes(
 	}
 
 	// Pass only the added hashes. The record already contains the others, possibly thousands.
-	s.record = s.record.WithErasedForms(consent.FoldContext{
+	s.record = s.record.WithErasedForms(rules.FoldContext{
 		Index:       txn.index,
-		ErasedForms: func() []consent.ErasedForm { return added },
+		ErasedForms: func() []rules.ErasedForm { return added },
 	})
 }
 
@@ -302,7 +304,7 @@ func decodeEvidence(key, value []byte) (times []evidenceTime, err error) {
 
 	for len(in.Rest) > 0 && in.Err == nil {
 		t := evidenceTime{consent.Time(in.Uvarint()), consent.Time(in.Uvarint())}
-		if t.first < consent.MinTime || t.first > consent.MaxTime {
+		if t.first < event.MinTime || t.first > event.MaxTime {
 			in.Fail(codec.ErrTruncated)
 		}
 		times = append(times, t)

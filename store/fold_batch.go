@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // An out-of-order event forces a refold: the id's record is rebuilt from its whole history. A
@@ -30,10 +32,10 @@ const (
 
 // isOldEvent reports whether an event can be applied as part of a batch. It must be too old for
 // clock skew correction, which would make its timestamp depend on the record.
-func isOldEvent(event *consent.Event, now consent.Time) bool {
-	hasOldTime := event.OccurredAt >= consent.MinTime &&
-		event.OccurredAt < now-2*consent.MaxClockSkew
-	return hasOldTime && event.FoldsTogether() && !isSelfLink(event)
+func isOldEvent(ev *event.Event, now consent.Time) bool {
+	hasOldTime := ev.OccurredAt >= event.MinTime &&
+		ev.OccurredAt < now-2*event.MaxClockSkew
+	return hasOldTime && rules.FoldsTogether(ev) && !isSelfLink(ev)
 }
 
 // oldEvents returns the indexes of the events that satisfy isOldEvent, grouped by subject.
@@ -54,7 +56,7 @@ func (w *WriteCommand) oldEvents(now consent.Time) map[Key][]int {
 // foldOldEvents applies the backdated events (see isOldEvent) of each subject that has enough of
 // them for a batch, along with that subject's retractions. It stores event i's result in
 // effects[i], and leaves the other elements zero.
-func (w *eventWriter) foldOldEvents(folds []eventFold, effects []consent.Effect) {
+func (w *eventWriter) foldOldEvents(folds []eventFold, effects []event.Effect) {
 	txn, events := w.txn, w.write.Events
 	bySubject := w.write.oldEvents(txn.now)
 	for i := 0; i < len(events) && txn.err == nil; i++ {
@@ -67,7 +69,7 @@ func (w *eventWriter) foldOldEvents(folds []eventFold, effects []consent.Effect)
 		// Apply retractions first, because they may undo an erasure that would discard the
 		// backdated events.
 		for j := range folds {
-			if f := &folds[j]; f.key == events[i].Key && f.event().Kind == consent.Retracted {
+			if f := &folds[j]; f.key == events[i].Key && f.event().Kind == event.Retracted {
 				effects[j] = w.fold(f)
 			}
 		}
@@ -111,8 +113,8 @@ func (w *eventWriter) isBackfill(positions []int) bool {
 	// Count again, ignoring the history's link events. An event that is out of order only relative
 	// to a link can be applied from the history's summary.
 	var newest consent.Time
-	isOther := func(kind consent.EventKind) bool { return kind != consent.Linked }
-	txn.eachEventAfterChanges(key, consent.MinTime, isOther, func(stored *storedEvent) bool {
+	isOther := func(kind event.Kind) bool { return kind != event.Linked }
+	txn.eachEventAfterChanges(key, event.MinTime, isOther, func(stored *storedEvent) bool {
 		newest = max(newest, stored.at)
 		return true
 	})
@@ -141,7 +143,7 @@ type backfill struct {
 }
 
 // fold adds the events to the subject's history, folds it, and sets their effects.
-func (b *backfill) fold(effects []consent.Effect) {
+func (b *backfill) fold(effects []event.Effect) {
 	txn, key, folds := b.writer.txn, b.key, b.folds
 	s := txn.subject(key)
 	if txn.loadWhole(key, s) != nil {
@@ -155,14 +157,14 @@ func (b *backfill) fold(effects []consent.Effect) {
 	history := txn.plainEvents(s.history)
 	b.markDormantUses(history, foldCtx)
 
-	events := make([]consent.Event, len(folds))
+	events := make([]event.Event, len(folds))
 	for i := range folds {
 		events[i] = *folds[i].event()
 	}
 	hadOlderRules := len(s.record) > 0 && s.record.FoldedBy() < foldCtx.Rules
 
-	var outcomes []consent.LateOutcome
-	s.record, outcomes = consent.FoldTogether(s.record, history, events, foldCtx)
+	var outcomes []rules.LateOutcome
+	s.record, outcomes = rules.FoldTogether(s.record, history, events, foldCtx)
 	s.summary = nil // the summary is now stale
 	for i := range folds {
 		effects[folds[i].position] = outcomes[i].Effect
@@ -179,7 +181,7 @@ func (b *backfill) fold(effects []consent.Effect) {
 
 // record stores the events whose outcome has Keep set. The others are redundant replays or covered
 // by an erasure, and are handled as in dropEvent.
-func (b *backfill) record(s *pendingSubject, outcomes []consent.LateOutcome) {
+func (b *backfill) record(s *pendingSubject, outcomes []rules.LateOutcome) {
 	txn, key, folds := b.writer.txn, b.key, b.folds
 
 	// FoldTogether numbers the old history first, and then the new events. inHistory maps those
@@ -202,8 +204,8 @@ func (b *backfill) record(s *pendingSubject, outcomes []consent.LateOutcome) {
 		if outcomes[i].Keep {
 			continue
 		}
-		if event := folds[i].event(); event.OccurredAt <= s.record.ErasedAt() {
-			eraseEvidence(txn, key, s, event, nil)
+		if ev := folds[i].event(); ev.OccurredAt <= s.record.ErasedAt() {
+			eraseEvidence(txn, key, s, ev, nil)
 		}
 		if first := outcomes[i].ReplayOf; first >= 0 && inHistory[first] >= 0 {
 			recordings := folds[i].write.recordings(folds[i].position, txn.now)
@@ -219,55 +221,55 @@ func (b *backfill) record(s *pendingSubject, outcomes []consent.LateOutcome) {
 // markDormantUses annotates each new Used event with the consents that had already lapsed from
 // disuse (DormantAfter) when it occurred. That requires the record as of that time, so the history
 // and the new events are applied in time order.
-func (b *backfill) markDormantUses(history []consent.Event, foldCtx consent.FoldContext) {
+func (b *backfill) markDormantUses(history []event.Event, foldCtx rules.FoldContext) {
 	policy := b.writer.tenant.Policy
 	canBeDormant := func(name string) bool {
 		permission := policy.Permission(name)
 		return permission != nil && permission.DormantAfter != 0
 	}
 
-	var timeline []*consent.Event
-	isNewUse := map[*consent.Event]bool{}
+	var timeline []*event.Event
+	isNewUse := map[*event.Event]bool{}
 	for _, f := range b.folds {
-		event := f.event()
-		timeline = append(timeline, event)
-		isUse := event.Kind == consent.Used && policy != nil
-		if isUse && slices.ContainsFunc(event.Scope.Permissions, canBeDormant) {
-			isNewUse[event] = true
+		ev := f.event()
+		timeline = append(timeline, ev)
+		isUse := ev.Kind == event.Used && policy != nil
+		if isUse && slices.ContainsFunc(ev.Scope.Permissions, canBeDormant) {
+			isNewUse[ev] = true
 		}
 	}
 	if len(isNewUse) == 0 {
 		return
 	}
 
-	retractedBy := consent.Retractions(history)
+	retractedBy := rules.Retractions(history)
 	for i := range history {
 		isRetracted := i < len(retractedBy) && retractedBy[i] >= 0
-		if history[i].Kind != consent.Retracted && !isRetracted {
+		if history[i].Kind != event.Retracted && !isRetracted {
 			timeline = append(timeline, &history[i])
 		}
 	}
-	slices.SortStableFunc(timeline, func(a, b *consent.Event) int {
+	slices.SortStableFunc(timeline, func(a, b *event.Event) int {
 		return cmp.Compare(a.OccurredAt, b.OccurredAt)
 	})
 
-	var record consent.Record
+	var record rules.Record
 	isSent := map[[2]string]bool{}
-	for _, event := range timeline {
-		if isNewUse[event] {
-			*event = event.WithDormant(policy, record)
+	for _, ev := range timeline {
+		if isNewUse[ev] {
+			*ev = rules.WithDormant(*ev, policy, record)
 		}
-		for _, part := range event.SplitByPermission() {
+		for _, part := range ev.SplitByPermission() {
 			// Skip a replayed consent. It counts from when it was first sent, so it doesn't
 			// reactivate a dormant consent.
-			if part.Kind == consent.Granted {
+			if part.Kind == event.Granted {
 				form := [2]string{part.FormPermission(), part.Evidence.Reference}
 				if isSent[form] && part.MayBeReplay() {
 					continue
 				}
 				isSent[form] = true
 			}
-			record, _ = consent.Fold(record, part, foldCtx)
+			record, _ = rules.Fold(record, part, foldCtx)
 		}
 	}
 }

@@ -8,8 +8,10 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testlong"
-
 	"github.com/google/go-cmp/cmp"
 )
 
@@ -33,22 +35,22 @@ func threeYears(key Key) (events []KeyedEvent) {
 		answer.Evidence.Reference = fmt.Sprint("clicks/", day)
 		answer.Stamped = day%2 == 0
 		if day%4 == 1 {
-			answer = event(consent.Refused, dayAt(day), "ads")
+			answer = eventAt(event.Refused, dayAt(day), "ads")
 		}
 		events = append(events, KeyedEvent{key, answer})
 
 		if day%7 == 0 {
-			events = append(events, KeyedEvent{key, event(consent.Used, dayAt(day)+hour, "news")})
+			events = append(events, KeyedEvent{key, eventAt(event.Used, dayAt(day)+hour, "news")})
 		}
 	}
-	return append(events, KeyedEvent{key, event(consent.Used, dayAt(days-1)+hour, "tips")})
+	return append(events, KeyedEvent{key, eventAt(event.Used, dayAt(days-1)+hour, "tips")})
 }
 
 // admitted applies a write as the leader would propose it.
 func (f *feeder) admitted(events ...KeyedEvent) Result {
 	f.tb.Helper()
 	c := f.command(Key{})
-	c.Rules = consent.NewestRules
+	c.Rules = version.NewestRules
 	c.Write.Events = slices.Clone(events)
 
 	cost, err := f.store.EstimateCost(&c)
@@ -64,7 +66,7 @@ func (f *feeder) admitted(events ...KeyedEvent) Result {
 // timesOf returns the times of an id's events.
 func (f *feeder) timesOf(key Key) (times []consent.Time) {
 	f.tb.Helper()
-	events, _, err := f.store.History(key, consent.HistoryPage{Limit: MaxUntestedEvents})
+	events, _, err := f.store.History(key, backend.HistoryPage{Limit: MaxUntestedEvents})
 	if err != nil {
 		f.tb.Fatal(err)
 	}
@@ -108,7 +110,7 @@ func TestBackfillKeepsDates(t *testing.T) {
 
 			events := slices.Concat(threeYears(anna), threeYears(ben))
 			tt.sort(events)
-			events = append(events, KeyedEvent{stranger, event(consent.Withdrawn, 0, "ads")})
+			events = append(events, KeyedEvent{stranger, eventAt(event.Withdrawn, 0, "ads")})
 			for range tt.calls {
 				if r := f.admitted(events...); r.Err != nil || slices.Contains(r.Effects, 0) {
 					t.Fatalf("backfill write = error %v, effects %v, want no error and a nonzero "+
@@ -148,7 +150,7 @@ func TestLateEventsTakeOneFold(t *testing.T) {
 	costOf := func(count int) int {
 		write := f.command(anna).Write
 		for i := range count {
-			refusal := event(consent.Refused, firstStamp-consent.Time(100+i)*24*hour+1, "ads")
+			refusal := eventAt(event.Refused, firstStamp-consent.Time(100+i)*24*hour+1, "ads")
 			write.Events = append(write.Events, KeyedEvent{anna, refusal})
 		}
 
@@ -179,7 +181,7 @@ func TestBackfillBeforeErasure(t *testing.T) {
 	anna := nthKey(1)
 	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
 	f.mustPutPolicy([]byte(backfillPolicy), "")
-	f.admitted(KeyedEvent{anna, event(consent.Erased, 0)})
+	f.admitted(KeyedEvent{anna, eventAt(event.Erased, 0)})
 	f.admitted(threeYears(anna)...)
 
 	for _, e := range f.foldedEvents(anna) {
@@ -225,9 +227,9 @@ func TestBackfillWithRetraction(t *testing.T) {
 	anna := nthKey(1)
 	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
 	f.mustPutPolicy([]byte(backfillPolicy), "")
-	f.admitted(KeyedEvent{anna, event(consent.Erased, 0)})
+	f.admitted(KeyedEvent{anna, eventAt(event.Erased, 0)})
 
-	events := append(threeYears(anna), KeyedEvent{anna, f.retractionOfLast(anna, consent.Erased)})
+	events := append(threeYears(anna), KeyedEvent{anna, f.retractionOfLast(anna, event.Erased)})
 	slices.Reverse(events[:len(events)-1])
 	if r := f.admitted(events...); r.Err != nil {
 		t.Fatal(r.Err)
@@ -255,7 +257,7 @@ func TestBackfillOfRotatedTokens(t *testing.T) {
 		for week := range uint64(weeks) {
 			token, at := nthKey(2+week), firstStamp-consent.Time(1+week)*7*24*hour
 			events = append(events, linkEvents(at, anna, token)...)
-			events = append(events, KeyedEvent{token, event(consent.Unlinked, at+linkedFor)})
+			events = append(events, KeyedEvent{token, eventAt(event.Unlinked, at+linkedFor)})
 		}
 		return events
 	}

@@ -1,9 +1,12 @@
 package store
 
-import "github.com/consentd/consentd/consent"
+import (
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+)
 
 // A write's late events can't always be folded as a batch (see fold_batch.go): the history may be
-// too long, or the events too recent. They then share a consent.IncrementalFold, which has the same
+// too long, or the events too recent. They then share a rules.IncrementalFold, which has the same
 // results as refolding the history for each event.
 
 // incrementalFactor times minSummarized is the minimum length of a history that is folded
@@ -12,20 +15,20 @@ const incrementalFactor = 40
 
 // incrementalFolds holds the incremental folds of one write. A nil value marks a subject whose
 // remaining events must be folded in another way.
-type incrementalFolds map[Key]*consent.IncrementalFold
+type incrementalFolds map[Key]*rules.IncrementalFold
 
 // begin starts an incremental fold of a subject's loaded history, if that is possible.
 func (folds incrementalFolds) begin(
-	txn *entryTxn, key Key, history []consent.Event, foldCtx consent.FoldContext,
+	txn *entryTxn, key Key, history []event.Event, foldCtx rules.FoldContext,
 ) {
 	_, wasTried := folds[key]
 	if !wasTried && canFoldIncrementally(txn, key) {
-		folds[key] = consent.NewIncrementalFold(txn.subject(key).record, history, foldCtx)
+		folds[key] = rules.NewIncrementalFold(txn.subject(key).record, history, foldCtx)
 	}
 }
 
 // canFoldIncrementally reports whether a subject's loaded history qualifies for an incremental
-// fold. consent.NewIncrementalFold checks its events.
+// fold. rules.NewIncrementalFold checks its events.
 func canFoldIncrementally(txn *entryTxn, key Key) bool {
 	switch s := txn.subject(key); {
 	case len(s.history) < incrementalFactor*txn.minSummarized:
@@ -45,17 +48,17 @@ func canFoldIncrementally(txn *entryTxn, key Key) bool {
 // add applies an event to its subject's record. It returns the zero outcome if the subject has no
 // incremental fold that supports the event.
 func (folds incrementalFolds) add(txn *entryTxn, f *eventFold, s *pendingSubject) foldOutcome {
-	fold, event := folds[f.key], f.event()
+	fold, ev := folds[f.key], f.event()
 	if fold == nil {
 		return foldOutcome{}
 	}
 
 	refoldedBefore := fold.Refolded()
-	record, outcome, ok := fold.Add(s.record, *event)
+	record, outcome, ok := fold.Add(s.record, *ev)
 	txn.budget.refolded += fold.Refolded() - refoldedBefore
 	_ = txn.checkBudget() // the error is stored in txn.err
 
-	if !ok || altersLoadedHistory(event, s) {
+	if !ok || altersLoadedHistory(ev, s) {
 		folds[f.key] = nil
 		return foldOutcome{}
 	}
@@ -70,9 +73,9 @@ func (folds incrementalFolds) add(txn *entryTxn, f *eventFold, s *pendingSubject
 
 // altersLoadedHistory reports whether folding an event may change the loaded history other than by
 // adding that event. An incremental fold would miss such a change.
-func altersLoadedHistory(event *consent.Event, s *pendingSubject) bool {
-	mayRemoveReplay := event.Replaces != 0 || event.CanBeReplaced()
+func altersLoadedHistory(ev *event.Event, s *pendingSubject) bool {
+	mayRemoveReplay := ev.Replaces != 0 || ev.CanBeReplaced()
 	mayBackdate := len(s.newHashes) > 0
-	needsSkippedRepeats := s.run.covers(event.OccurredAt)
+	needsSkippedRepeats := s.run.covers(ev.OccurredAt)
 	return mayRemoveReplay || mayBackdate || needsSkippedRepeats
 }

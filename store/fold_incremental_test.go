@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testrapid"
@@ -14,11 +15,11 @@ import (
 
 // kioskLog returns a sequence of events for one id, oldest first. Every tenth event is a
 // withdrawal, and the rest are consents.
-func kioskLog(from, to int) (events []consent.Event) {
+func kioskLog(from, to int) (events []event.Event) {
 	for i := from; i < to; i++ {
 		at := firstStamp - 1000*hour + consent.Time(i)*second
 		if i%10 == 5 {
-			events = append(events, event(consent.Withdrawn, at, "newsletter/email"))
+			events = append(events, eventAt(event.Withdrawn, at, "newsletter/email"))
 		} else {
 			events = append(events, form(i, at))
 		}
@@ -42,8 +43,8 @@ func TestLateEventsShareOneFold(t *testing.T) {
 	newestFirst := kioskLog(length, length+300)
 	slices.Reverse(newestFirst)
 	later := kioskLog(length, length+10_000)
-	optOuts := slices.DeleteFunc(later, func(e consent.Event) bool { return !e.IsDenial() })
-	for name, events := range map[string][]consent.Event{
+	optOuts := slices.DeleteFunc(later, func(e event.Event) bool { return !e.IsDenial() })
+	for name, events := range map[string][]event.Event{
 		"oldest first":       kioskLog(length, length+1000),
 		"newest first":       newestFirst,
 		"before the history": kioskLog(-100, 0),
@@ -81,22 +82,22 @@ func TestIncrementalFoldKeepsTheState(t *testing.T) {
 		f.write(key, kioskLog(0, maxShortHistory+1)...)
 
 		// The times are recent, so that the events aren't folded as a batch.
-		draw := func() consent.Event {
+		draw := func() event.Event {
 			at := now - consent.Time(d.IntN(12))*second
 			permission := oneOf(d, "newsletter/email", "recommendations/web")
 			switch {
 			case d.oneIn(60):
-				return oneOf(d, form(d.IntN(4), 0), event(consent.Erased, at),
-					event(consent.Confirmed, at, permission), form(0, f.stamp+hour))
+				return oneOf(d, form(d.IntN(4), 0), eventAt(event.Erased, at),
+					eventAt(event.Confirmed, at, permission), form(0, f.stamp+hour))
 			case d.oneIn(2):
 				return form(d.IntN(4), at)
 			default:
-				kind := oneOf(d, consent.Withdrawn, consent.Objected, consent.Used)
-				return event(kind, oneOf(d, at, at, at, 0), permission)
+				kind := oneOf(d, event.Withdrawn, event.Objected, event.Used)
+				return eventAt(kind, oneOf(d, at, at, at, 0), permission)
 			}
 		}
 		for range 4 {
-			events := make([]consent.Event, 10)
+			events := make([]event.Event, 10)
 			for i := range events {
 				events[i] = draw()
 			}

@@ -7,6 +7,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
@@ -22,7 +24,7 @@ func TestLateOptOutsKeepTheirTime(t *testing.T) {
 	l.apply(l.importRows(0, nthKey(1), kioskLog(0, length)...))
 	l.link(nthKey(1), nthKey(2))
 	for i := range consent.Time(3) {
-		l.write(nthKey(1), event(consent.Withdrawn, l.stamp+i+1, "newsletter/email"))
+		l.write(nthKey(1), eventAt(event.Withdrawn, l.stamp+i+1, "newsletter/email"))
 	}
 
 	for _, count := range []int{1, 100} {
@@ -50,7 +52,7 @@ func TestRepeatedRejectionCountsNoEvents(t *testing.T) {
 		t.Fatalf("FitToBudget(late consents) = %v, want ErrLongHistory", err)
 	}
 
-	txn, err := l.store.beginDryRun(l.stamp+second, consent.NewestRules)
+	txn, err := l.store.beginDryRun(l.stamp+second, version.NewestRules)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,9 +95,9 @@ func TestLateEventsAroundSkippedRuns(t *testing.T) {
 		// The times are recent, so that the events aren't folded as a batch.
 		start := f.stamp - 30*second
 		drawTime := func() consent.Time { return start + consent.Time(d.IntN(20))*second }
-		drawOptOut := func() consent.Event {
-			kind := oneOf(d, consent.Withdrawn, consent.Refused, consent.Objected)
-			return event(kind, drawTime(), "newsletter/email")
+		drawOptOut := func() event.Event {
+			kind := oneOf(d, event.Withdrawn, event.Refused, event.Objected)
+			return eventAt(kind, drawTime(), "newsletter/email")
 		}
 
 		history := kioskLog(0, maxShortHistory+1)
@@ -109,12 +111,12 @@ func TestLateEventsAroundSkippedRuns(t *testing.T) {
 		f.write(key, history...)
 
 		for range 3 {
-			late := make([]consent.Event, 4)
+			late := make([]event.Event, 4)
 			for i := range late {
 				late[i] = oneOf(d, drawOptOut(), form(d.IntN(4), drawTime()))
 			}
 			if d.oneIn(4) {
-				late[d.IntN(len(late))] = event(consent.Invalidated, drawTime())
+				late[d.IntN(len(late))] = eventAt(event.Invalidated, drawTime())
 			}
 
 			command := f.command(key, late...)

@@ -3,7 +3,7 @@ package store
 import (
 	"slices"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // The order in which a write's events are folded affects the cost, but not the record. An event
@@ -12,10 +12,10 @@ import (
 
 // foldEvents folds all events of the write, and returns their effects. The optional linkExists
 // marks the events that repeat an existing link.
-func (w *eventWriter) foldEvents(linkExists []bool) []consent.Effect {
+func (w *eventWriter) foldEvents(linkExists []bool) []event.Effect {
 	txn, events := w.txn, w.write.Events
 	txn.loadShort(w.write.WriteCommand)
-	effects := make([]consent.Effect, len(events))
+	effects := make([]event.Effect, len(events))
 
 	folds := make([]eventFold, len(events))
 	for i := range events {
@@ -32,14 +32,14 @@ func (w *eventWriter) foldEvents(linkExists []bool) []consent.Effect {
 		// Skip duplicate self-links. Other duplicate links are stored again, because a late unlink
 		// or a retraction may change their meaning.
 		if i < len(linkExists) && linkExists[i] && isSelfLink(&keyed.Event) {
-			effects[i] = consent.Unchanged
+			effects[i] = event.Unchanged
 			continue
 		}
 		txn.ordinal++
 	}
 
 	// Two kinds of writes aren't reordered. A restore must reproduce each event as recorded. A
-	// command with rules older than foldrules.Oldest must get the timestamps that the old
+	// command with rules older than version.OldestFold must get the timestamps that the old
 	// release assigned, and foldOldReplay has to see each of its events.
 	if !txn.isOutdated() && !w.write.isRestored() {
 		w.foldOldEvents(folds, effects)
@@ -54,15 +54,15 @@ func (w *eventWriter) foldEvents(linkExists []bool) []consent.Effect {
 
 	for i, exists := range linkExists {
 		if exists {
-			effects[i] = consent.Unchanged
+			effects[i] = event.Unchanged
 		}
 	}
 	return effects
 }
 
 // isSelfLink reports whether the event links an id only to itself.
-func isSelfLink(event *consent.Event) bool {
-	return event.Kind == consent.Linked && len(event.Linked) < 2
+func isSelfLink(ev *event.Event) bool {
+	return ev.Kind == event.Linked && len(ev.Linked) < 2
 }
 
 // maxReorderedEvents is the number of events that putConsentsFirst sorts at once.
@@ -88,25 +88,25 @@ func putConsentsFirst(folds []eventFold) {
 
 // canReorderWith reports whether putConsentsFirst may reorder next with the earlier events.
 func canReorderWith(earlier []eventFold, next *eventFold) bool {
-	first, event := &earlier[0], next.event()
+	first, ev := &earlier[0], next.event()
 	isSamePage := first.key == next.key && first.sentAt == next.sentAt
-	if !isSamePage || reorderRank(first.event()) == 0 || reorderRank(event) == 0 {
+	if !isSamePage || reorderRank(first.event()) == 0 || reorderRank(ev) == 0 {
 		return false
 	}
 
-	return event.IsDenial() || !slices.ContainsFunc(earlier, func(f eventFold) bool {
+	return ev.IsDenial() || !slices.ContainsFunc(earlier, func(f eventFold) bool {
 		optOut := f.event()
-		return optOut.IsDenial() && slices.ContainsFunc(event.Scope.Permissions, optOut.Covers)
+		return optOut.IsDenial() && slices.ContainsFunc(ev.Scope.Permissions, optOut.Covers)
 	})
 }
 
 // reorderRank returns the sort key for putConsentsFirst: 1 for a valid consent, 2 for a refusal or
 // a withdrawal, and 0 for any other event.
-func reorderRank(event *consent.Event) int {
+func reorderRank(ev *event.Event) int {
 	switch {
-	case event.Kind == consent.Granted && !event.IsDenial():
+	case ev.Kind == event.Granted && !ev.IsDenial():
 		return 1
-	case event.Kind == consent.Refused, event.Kind == consent.Withdrawn:
+	case ev.Kind == event.Refused, ev.Kind == event.Withdrawn:
 		return 2
 	default:
 		return 0

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // chunkReader streams the ledger's histories in chunks, to bound memory use.
@@ -23,8 +24,8 @@ type chunkReader struct {
 
 // add appends the ledger's next event, unless it is only retained as evidence.
 func (r *chunkReader) add(key, value []byte) error {
-	event, err := decodeEventValue(key, value)
-	if err != nil || event.retainedUntil != 0 {
+	ev, err := decodeEventValue(key, value)
+	if err != nil || ev.retainedUntil != 0 {
 		return err
 	}
 
@@ -33,10 +34,10 @@ func (r *chunkReader) add(key, value []byte) error {
 		err = r.flush()
 		r.subject = subject
 		r.deciding = nil
-	} else if r.endsChunkBefore(event.at) {
+	} else if r.endsChunkBefore(ev.at) {
 		err = r.flushPart()
 	}
-	r.events = append(r.events, event)
+	r.events = append(r.events, ev)
 	return err
 }
 
@@ -84,8 +85,8 @@ func (r *chunkReader) flush() error {
 }
 
 // contextEvents returns the events that must accompany every chunk of a history, because a restore
-// or an erasure consults them to decide which other events to keep (see consent.Survivors and
-// consent.ErasureEffects):
+// or an erasure consults them to decide which other events to keep (see rules.Survivors and
+// rules.ErasureEffects):
 //
 //   - Attributes: a guardian's authorizations are kept along with a refusal, and a true value
 //     along with the false value that follows it.
@@ -95,15 +96,15 @@ func (r *chunkReader) flush() error {
 func contextEvents(from pebble.Reader, subject Key) ([]storedEvent, error) {
 	events := eventReader{reader: from}
 	first := subjectPrefix(nil, subject)
-	decides := func(kind consent.EventKind) bool {
-		return kind == consent.AttributesSet || kind == consent.Used || kind.ChangesLinks()
+	decides := func(kind event.Kind) bool {
+		return kind == event.AttributesSet || kind == event.Used || kind.ChangesLinks()
 	}
 
 	deciding := []storedEvent{} // non-nil, so that an empty result is cached
-	retracted := map[consent.EventID]bool{}
+	retracted := map[event.ID]bool{}
 	lastUses := map[string]storedEvent{}
 	events.eachEvent(first, decides, func(stored storedEvent) error {
-		if stored.event.Kind == consent.Used {
+		if stored.event.Kind == event.Used {
 			for _, permission := range stored.event.Scope.Permissions {
 				lastUses[permission] = stored
 			}
@@ -111,7 +112,7 @@ func contextEvents(from pebble.Reader, subject Key) ([]storedEvent, error) {
 		}
 
 		deciding = append(deciding, stored)
-		if stored.event.Kind == consent.Retracted {
+		if stored.event.Kind == event.Retracted {
 			retracted[stored.event.Retraction.Of] = true
 		}
 		return nil

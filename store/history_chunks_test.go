@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -15,16 +16,16 @@ func TestHistoryInChunks(t *testing.T) {
 	f := newFeeder(t, openStore(t, Options{}))
 	f.mustPutPolicy(shopPolicy(t, 1), "")
 	country := "PL"
-	birth := consent.Event{Kind: consent.AttributesSet, Attributes: consent.Attributes{Country: &country}}
+	birth := event.Event{Kind: event.AttributesSet, Attributes: event.Attributes{Country: &country}}
 	mistake := granted(f.stamp+50, "newsletter/email")
-	list := []consent.Event{birth, mistake, event(consent.Used, f.stamp+60, "newsletter/email")}
+	list := []event.Event{birth, mistake, eventAt(event.Used, f.stamp+60, "newsletter/email")}
 	for i := range events {
-		list = append(list, event(consent.Withdrawn, f.stamp+100+consent.Time(i/2), benchPermissions[i%2]))
+		list = append(list, eventAt(event.Withdrawn, f.stamp+100+consent.Time(i/2), benchPermissions[i%2]))
 	}
 	f.write(nthKey(1), list...)
 	f.write(nthKey(1), retractionOf(0, mistake))
 	f.write(nthKey(2), granted(0, "newsletter/email"))
-	seen, pieces := map[consent.EventID]int{}, map[Key]int{}
+	seen, pieces := map[event.ID]int{}, map[Key]int{}
 	r := chunkReader{from: f.store.state.Load().ledger.db, long: long}
 	r.handle = func(subject Key, history []storedEvent, first, end int) error {
 		pieces[subject]++
@@ -37,7 +38,7 @@ func TestHistoryInChunks(t *testing.T) {
 				t.Errorf("event position %v follows %v, want ascending order",
 					h.eventPosition, history[i-1].eventPosition)
 			}
-			if h.event.Kind != consent.Withdrawn {
+			if h.event.Kind != event.Withdrawn {
 				deciding++
 			}
 		}

@@ -6,12 +6,13 @@ import (
 	"runtime"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrace"
 	"github.com/consentd/consentd/internal/test/testrapid"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"pgregory.net/rapid"
 )
 
@@ -80,7 +81,7 @@ func TestErasedInSteps(t *testing.T) {
 		for i := range rapid.IntRange(1, 25).Draw(rt, "entries") {
 			switch l.draw(12, "erase or restore") {
 			case 0, 1:
-				erasure := KeyedEvent{nthKey(0), event(consent.Erased, f.stamp+1)}
+				erasure := KeyedEvent{nthKey(0), eventAt(event.Erased, f.stamp+1)}
 				l.written = append(l.written, erasure)
 				f.apply(f.command(erasure.Key, erasure.Event))
 			case 2:
@@ -92,7 +93,7 @@ func TestErasedInSteps(t *testing.T) {
 			for _, p := range s.Head().Tenants[testTenant].Policy.Permissions {
 				isAllowed := func(in *Store) bool {
 					r := in.Record(nthKey(0), new(Buffer))
-					return consent.Decide(&p, r, consent.Question{}, f.stamp).Allowed
+					return rules.Decide(&p, r, rules.Question{}, f.stamp).Allowed
 				}
 				if isAllowed(s) && !isAllowed(whole) {
 					rt.Fatalf("%s is allowed with incremental erasure, want denied as with "+
@@ -122,15 +123,15 @@ func TestReplayedOptOut(t *testing.T) {
 	const events, batch, most = 100_000, 500, 100 << 20
 	f := newFeeder(t, openStore(t, Options{Dir: t.TempDir(), FS: vfs.Default}))
 	f.mustPutPolicy(shopPolicy(t, 1), "")
-	write := func(events ...consent.Event) Result {
+	write := func(events ...event.Event) Result {
 		return f.apply(f.command(nthKey(1), events...))[0]
 	}
 	write(granted(0, "newsletter/email"))
-	var replayed consent.Event
+	var replayed event.Event
 	for range events / batch {
-		equal := make([]consent.Event, batch)
+		equal := make([]event.Event, batch)
 		for i := range equal {
-			equal[i] = event(consent.Withdrawn, f.stamp+1+consent.Time(i), "newsletter/email")
+			equal[i] = eventAt(event.Withdrawn, f.stamp+1+consent.Time(i), "newsletter/email")
 		}
 		replayed = equal[batch/2]
 		write(equal...)
@@ -150,10 +151,10 @@ func TestReplayedOptOut(t *testing.T) {
 	}
 	again := granted(0, "newsletter/email")
 	again.Evidence.Reference = "form-2"
-	for _, e := range []consent.Event{
-		again, event(consent.Withdrawn, f.stamp-5, "newsletter/email"), replayed,
-		event(consent.Used, 0, "newsletter/email"), retractionOf(0, replayed),
-		event(consent.Erased, 0), again,
+	for _, e := range []event.Event{
+		again, eventAt(event.Withdrawn, f.stamp-5, "newsletter/email"), replayed,
+		eventAt(event.Used, 0, "newsletter/email"), retractionOf(0, replayed),
+		eventAt(event.Erased, 0), again,
 	} {
 		w := f.command(nthKey(1), e).Write
 		measure("a preview of "+e.Kind.String(), func() Result {
@@ -168,7 +169,7 @@ func TestReplayedOptOut(t *testing.T) {
 		w.Write.Events = linkEvents(0, nthKey(1), nthKey(2))
 		return f.apply(w)[0]
 	})
-	if state := f.consent("newsletter/email").State; state == consent.StateGiven {
+	if state := f.consent("newsletter/email").State; state == rules.StateGiven {
 		t.Error("consent state after the erasure = StateGiven, want any other state")
 	}
 	tenant := f.store.Head().Tenants[testTenant]
@@ -210,11 +211,11 @@ func (l *randomLog) commands() (commands []Command) {
 // addTo appends a random event to w, possibly repeated several times.
 func (l *randomLog) addTo(w *WriteCommand) {
 	key := nthKey(uint64(l.draw(2, "subject")))
-	e := event(rapid.SampledFrom([]consent.EventKind{
-		consent.Granted, consent.Granted, consent.Granted, consent.Confirmed, consent.Used,
-		consent.EvidenceAdded, consent.Withdrawn, consent.Withdrawn, consent.Requested,
-		consent.ObjectionLifted, consent.Refused, consent.Objected, consent.Restricted,
-		consent.Unrestricted, consent.Unsuppressed,
+	e := eventAt(rapid.SampledFrom([]event.Kind{
+		event.Granted, event.Granted, event.Granted, event.Confirmed, event.Used,
+		event.EvidenceAdded, event.Withdrawn, event.Withdrawn, event.Requested,
+		event.ObjectionLifted, event.Refused, event.Objected, event.Restricted,
+		event.Unrestricted, event.Unsuppressed,
 	}).Draw(l.rt, "kind"), 0, benchPermissions[l.draw(2, "permission")])
 	rare := l.draw(40, "rare")
 	if l.relinks && rare > 28 {
@@ -222,14 +223,14 @@ func (l *randomLog) addTo(w *WriteCommand) {
 	}
 	switch rare {
 	case 0:
-		e = event(consent.Erased, 0)
+		e = eventAt(event.Erased, 0)
 	case 1:
 		yes := true
-		e = consent.Event{
-			Kind: consent.AttributesSet, Attributes: consent.Attributes{GuardianAuthorised: &yes},
+		e = event.Event{
+			Kind: event.AttributesSet, Attributes: event.Attributes{GuardianAuthorised: &yes},
 		}
 	case 2:
-		e = event(consent.Suppressed, 0)
+		e = eventAt(event.Suppressed, 0)
 	case 3, 4:
 		if len(l.written) > 0 {
 			of := l.written[l.draw(len(l.written), "retracted")]
@@ -241,18 +242,18 @@ func (l *randomLog) addTo(w *WriteCommand) {
 		}
 		return
 	case 6:
-		e = event(consent.Unlinked, 0)
+		e = eventAt(event.Unlinked, 0)
 	}
-	if !e.IsDenial() && e.Kind != consent.Retracted && e.Kind != consent.Requested {
+	if !e.IsDenial() && e.Kind != event.Retracted && e.Kind != event.Requested {
 		e.Evidence.Reference = []string{"", "a", "b", "c"}[l.draw(4, "reference")]
 	}
-	if e.Kind == consent.Used && l.draw(2, "mail") == 0 {
+	if e.Kind == event.Used && l.draw(2, "mail") == 0 {
 		e.Evidence.Reference = "mail"
 	}
-	if e.Kind == consent.Used && l.draw(2, "dormant") == 0 {
+	if e.Kind == event.Used && l.draw(2, "dormant") == 0 {
 		e.Dormant = e.Scope.Permissions
 	}
-	if e.Kind == consent.Granted && l.draw(4, "terms") == 0 {
+	if e.Kind == event.Granted && l.draw(4, "terms") == 0 {
 		e.Terms.ExpiresAt = l.f.stamp + 30*second
 	}
 	switch l.draw(8, "time") {
@@ -261,14 +262,14 @@ func (l *randomLog) addTo(w *WriteCommand) {
 	case 1:
 		e.OccurredAt = l.f.stamp + 1 + consent.Time(l.draw(900, "early by"))
 	case 2:
-		e.Undated = e.Kind != consent.Retracted && e.Kind != consent.Erased
+		e.Undated = e.Kind != event.Retracted && e.Kind != event.Erased
 	case 3:
-		if len(l.written) > 0 && e.Kind != consent.Retracted { // reuse a timestamp
+		if len(l.written) > 0 && e.Kind != event.Retracted { // reuse a timestamp
 			e.OccurredAt = l.written[l.draw(len(l.written), "beside")].Event.OccurredAt
 		}
 	}
 	times := 1
-	if e.Kind.IsDenial() || e.Kind == consent.ObjectionLifted {
+	if e.Kind.IsDenial() || e.Kind == event.ObjectionLifted {
 		times += max(0, l.draw(12, "times")-4)
 	}
 	for range times {

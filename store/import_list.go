@@ -6,13 +6,14 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 )
 
 // Imports returns up to limit of a tenant's imports in descending order, starting at import number
 // newest. Subject counts are capped at maxSubjects.
 func (s *Store) Imports(
 	tenant string, newest uint64, limit, maxSubjects int,
-) (imports []consent.ListedImport, err error) {
+) (imports []backend.ListedImport, err error) {
 	err = s.withState(func(st *state) error {
 		pinned := st.ledger.db.NewSnapshot()
 		defer pinned.Close() //nolint:errcheck // closing a snapshot never fails
@@ -26,7 +27,7 @@ func (s *Store) Imports(
 // listImports implements Imports on a ledger snapshot.
 func listImports(
 	from pebble.Reader, tenant string, newest uint64, limit, maxSubjects int,
-) (imports []consent.ListedImport, err error) {
+) (imports []backend.ListedImport, err error) {
 	iter, err := from.NewIter(&pebble.IterOptions{
 		LowerBound: []byte{prefixImport},
 		UpperBound: prefixEnd(importKey(newest)),
@@ -45,7 +46,7 @@ func listImports(
 			continue
 		}
 
-		imports = append(imports, consent.ListedImport{
+		imports = append(imports, backend.ListedImport{
 			Number:   binary.BigEndian.Uint64(iter.Key()[1:]),
 			UndoneAt: stored.undoneAt,
 			Caller:   stored.caller,
@@ -64,7 +65,7 @@ func importedPrefix(number uint64) []byte {
 
 // describeImport counts up to maxSubjects subjects of an import, and reads its caller from its
 // first event.
-func describeImport(from pebble.Reader, listed *consent.ListedImport, maxSubjects int) error {
+func describeImport(from pebble.Reader, listed *backend.ListedImport, maxSubjects int) error {
 	prefix := importedPrefix(listed.Number)
 	var previous Key
 	return scanPrefix(from, prefix, func(key, _ []byte) error {

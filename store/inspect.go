@@ -10,6 +10,10 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 )
 
 // Contents describes the content of a snapshot stream.
@@ -25,7 +29,7 @@ type Contents struct {
 	Subjects int
 	Events   int           // all events, including those that are kept as evidence
 	Policies int           // all versions of all tenants
-	Rules    consent.Rules // minimum rules version to restore the stream
+	Rules    version.Rules // minimum rules version to restore the stream
 	Outdated int           // number of records with outdated rules: see MigrateStream
 
 	RecordBytes int64 // estimated memory of the records and their index
@@ -45,7 +49,7 @@ type TenantContents struct {
 // a restore would. It returns ErrSnapshot for an invalid stream. Inspect needs little memory, and
 // no disk.
 func Inspect(stream io.Reader) (Contents, error) {
-	inspector, err := newInspector(consent.KnownRules())
+	inspector, err := newInspector(rules.KnownRules())
 	if err != nil {
 		return Contents{}, err
 	}
@@ -70,13 +74,13 @@ const importedKeyBytes = 1 + 8 + (eventKeyBytes - 1)
 // inspector verifies the key-value pairs of a stream. Any error from it means invalid input.
 type inspector struct {
 	contents Contents
-	rules    consent.RuleSet
+	rules    rules.RuleSet
 
 	// last holds the most recently decoded value of each type, so that a restore doesn't have to
 	// decode it again.
 	last struct {
 		event  *storedEvent
-		record consent.Record
+		record rules.Record
 		links  storedLinks
 	}
 	arena eventArena // backs last.event
@@ -95,13 +99,13 @@ type inspector struct {
 
 // newInspector returns an inspector that supports the given rules. The caller must release its
 // ledger.
-func newInspector(rules consent.RuleSet) (*inspector, error) {
+func newInspector(ruleVersion rules.RuleSet) (*inspector, error) {
 	silent := slog.New(slog.DiscardHandler)
 	inMemory, err := openLedger(vfs.NewMem(), "inspected", silent, nil, func(error) {})
 	if err != nil {
 		return nil, err
 	}
-	return &inspector{ledger: inMemory, recordTenants: map[uint32]struct{}{}, rules: rules}, nil
+	return &inspector{ledger: inMemory, recordTenants: map[uint32]struct{}{}, rules: ruleVersion}, nil
 }
 
 // add verifies one key-value pair, and accounts for it in i.contents. If the pair uses a key type
@@ -116,15 +120,15 @@ func (i *inspector) add(key, value []byte) error {
 	case prefixLinks:
 		return i.addLinks(key, value)
 	case prefixEvidence:
-		i.require(consent.ThirdRules)
+		i.require(version.ThirdRules)
 		_, err := decodeEvidence(key, value)
 		return err
 	case prefixRestore, prefixGap:
-		i.require(consent.ThirdRules)
+		i.require(version.ThirdRules)
 		_, _, err := decodeGap(key, value)
 		return err
 	case prefixRequest:
-		if err := checkLength(key, 1+len(consent.RequestID{})); err != nil {
+		if err := checkLength(key, 1+len(backend.RequestID{})); err != nil {
 			return err
 		}
 		_, err := decodeOutcome(key, value)
@@ -133,10 +137,10 @@ func (i *inspector) add(key, value []byte) error {
 		_, _, err := parseDueKey(key)
 		return err
 	case prefixImport:
-		i.require(consent.FourthRules)
+		i.require(version.FourthRules)
 		imported, err := decodeImport(key, value)
 		if imported.caller != "" {
-			i.require(consent.SixthRules)
+			i.require(version.SixthRules)
 		}
 		return err
 	case prefixImported:
@@ -144,7 +148,7 @@ func (i *inspector) add(key, value []byte) error {
 	case prefixPolicy:
 		return i.addPolicy(key, value)
 	case prefixRetention, prefixPurged:
-		i.require(consent.EighthRules)
+		i.require(version.EighthRules)
 		return i.ledger.db.Set(key, value, pebble.NoSync)
 	case prefixName, prefixTenant, prefixMeta, prefixLearner:
 		return i.ledger.db.Set(key, value, pebble.NoSync) // finish verifies these pairs
@@ -154,8 +158,8 @@ func (i *inspector) add(key, value []byte) error {
 }
 
 // require raises the minimum rules version that is needed to restore the stream.
-func (i *inspector) require(rules consent.Rules) {
-	i.contents.Rules = max(i.contents.Rules, rules)
+func (i *inspector) require(ruleVersion version.Rules) {
+	i.contents.Rules = max(i.contents.Rules, ruleVersion)
 }
 
 // addEvent verifies an event, and counts it.
@@ -203,8 +207,8 @@ func (i *inspector) addRecord(key, value []byte) (err error) {
 // addPolicy saves a policy version, which finish later loads along with its tenant.
 func (i *inspector) addPolicy(key, value []byte) error {
 	i.contents.Policies++
-	_, rules := readPolicyRules(value)
-	i.require(rules)
+	_, ruleVersion := readPolicyRules(value)
+	i.require(ruleVersion)
 
 	if err := checkLength(key, len(policyKey(0, 0))); err != nil {
 		return err
@@ -258,7 +262,7 @@ func (i *inspector) finish() error {
 // There must be room for a later entry timestamp, and new request ids must not already count as
 // expired.
 func acceptsWrites(metadata *meta) bool {
-	if metadata.stamp >= consent.MaxTime {
+	if metadata.stamp >= event.MaxTime {
 		return false
 	}
 	newestRequestSecond := uint64(max(metadata.stamp, 0)+requestWindow) / second

@@ -7,6 +7,8 @@ import (
 	"runtime"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // Restore atomically replaces the state with a snapshot. Readers use the old state until then.
@@ -146,10 +148,10 @@ func (s *Store) shouldReread(st *state, err error) bool {
 
 // unreadableRecord replaces an unreadable evicted record in methods that can't return an error. It
 // opts out of everything to fail closed, because an absent record may allow a use.
-func unreadableRecord() consent.Record {
-	return consent.FoldHistory([]consent.Event{
-		{Kind: consent.Withdrawn, OccurredAt: 1},
-		{Kind: consent.Suppressed, OccurredAt: 2},
-		{Kind: consent.Restricted, OccurredAt: 3},
-	}, consent.FoldContext{})
+func unreadableRecord() rules.Record {
+	return rules.FoldHistory([]event.Event{
+		{Kind: event.Withdrawn, OccurredAt: 1},
+		{Kind: event.Suppressed, OccurredAt: 2},
+		{Kind: event.Restricted, OccurredAt: 3},
+	}, rules.FoldContext{})
 }

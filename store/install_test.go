@@ -17,6 +17,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/store/internal/recordmem"
@@ -26,9 +29,9 @@ import (
 type installTest struct {
 	*feeder
 	disk     *testcrash.Disk
-	tenant   *consent.Tenant
+	tenant   *policy.Tenant
 	keys     []Key
-	records  []consent.Record
+	records  []rules.Record
 	stream   []byte
 	old, new [32]byte // the hashes of the two states
 
@@ -47,7 +50,7 @@ func newInstallTest(t *testing.T) *installTest {
 	it.feeder = newFeeder(t, openStore(t, Options{FS: fs, Dir: "dir"}))
 
 	for i := range uint64(20) {
-		it.write(nthKey(i), event(consent.Withdrawn, 0, "newsletter/email"))
+		it.write(nthKey(i), eventAt(event.Withdrawn, 0, "newsletter/email"))
 		it.keys = append(it.keys, nthKey(i))
 		it.records = append(it.records, slices.Clone(it.record(nthKey(i))))
 	}
@@ -88,13 +91,13 @@ func (it *installTest) restoreAnd(f func()) error {
 // checkOptOuts verifies that every kind of read returns all opt-outs.
 func (it *installTest) checkOptOuts() {
 	it.tb.Helper()
-	var block consent.Block
+	var block rules.Block
 	batchErr := it.store.RecordsOf(it.tenant, it.keys, &block)
 
 	for i, key := range it.keys {
 		record, err := it.store.RecordOf(it.tenant, key, new(Buffer))
 		want := it.records[i]
-		for read, got := range map[string]consent.Record{
+		for read, got := range map[string]rules.Record{
 			"Record": it.record(key), "RecordOf": record, "RecordsOf": block.Records[i],
 		} {
 			if !slices.Equal(got, want) {
@@ -108,7 +111,7 @@ func (it *installTest) checkOptOuts() {
 	}
 
 	optOuts := 0
-	err := it.store.EachRecord(it.tenant, func(record consent.Record) error {
+	err := it.store.EachRecord(it.tenant, func(record rules.Record) error {
 		if record.HasOptOut() {
 			optOuts++
 		}
@@ -178,7 +181,7 @@ func TestScanAcrossARestore(t *testing.T) {
 		return nil
 	})
 
-	err := it.store.EachRecord(it.tenant, func(consent.Record) error { return restore() })
+	err := it.store.EachRecord(it.tenant, func(rules.Record) error { return restore() })
 	if !errors.Is(err, consent.ErrNotReady) {
 		t.Errorf("EachRecord = %v, want %v", err, consent.ErrNotReady)
 	}
@@ -229,12 +232,12 @@ func TestInterruptedRestore(t *testing.T) {
 		t.Error("RecountChecksum() with unreadable records = false, want true")
 	}
 
-	ignore := func(consent.Record) error { return nil }
+	ignore := func(rules.Record) error { return nil }
 	_, err := it.store.RecordOf(it.tenant, it.keys[0], new(Buffer))
 	_, sampleErr := it.store.SampleRecords(it.tenant, func() bool { return false }, ignore)
 	for read, err := range map[string]error{
 		"RecordOf":      err,
-		"RecordsOf":     it.store.RecordsOf(it.tenant, it.keys, new(consent.Block)),
+		"RecordsOf":     it.store.RecordsOf(it.tenant, it.keys, new(rules.Block)),
 		"EachRecord":    it.store.EachRecord(it.tenant, ignore),
 		"SampleRecords": sampleErr,
 	} {

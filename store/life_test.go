@@ -5,9 +5,10 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrapid"
-
 	"pgregory.net/rapid"
 )
 
@@ -22,7 +23,7 @@ type life struct {
 func newLife(f *feeder, number uint64) *life {
 	l := &life{feeder: f, customer: nthKey(number << 32), address: nthKey(number<<32 + 1)}
 	l.send(linkEvents(0, l.customer, l.address)...)
-	l.send(KeyedEvent{l.address, event(consent.Withdrawn, 0, "newsletter/email")})
+	l.send(KeyedEvent{l.address, eventAt(event.Withdrawn, 0, "newsletter/email")})
 	return l
 }
 
@@ -30,7 +31,7 @@ func newLife(f *feeder, number uint64) *life {
 func (l *life) send(events ...KeyedEvent) {
 	l.tb.Helper()
 	c := l.command(Key{})
-	c.Rules = consent.NewestRules
+	c.Rules = version.NewestRules
 	c.Write.Events = events
 	if cost, err := l.store.EstimateCost(&c); err != nil || cost.ReadsLong {
 		l.tb.Fatalf("EstimateCost() = %+v, %v, want ReadsLong false and no error", cost, err)
@@ -47,7 +48,7 @@ func (l *life) form(key Key, permission string) KeyedEvent {
 
 func (l *life) click()         { l.send(l.form(l.customer, "recommendations/web")) }
 func (l *life) logIn(id Key)   { l.send(linkEvents(0, l.customer, id)...) }
-func (l *life) logOut(id Key)  { l.send(KeyedEvent{id, event(consent.Unlinked, 0)}) }
+func (l *life) logOut(id Key)  { l.send(KeyedEvent{id, eventAt(event.Unlinked, 0)}) }
 func (l *life) app() Key       { return Key{l.customer[0], 1} }
 func (l *life) nextToken() Key { return nthKey(l.customer[0] + uint64(l.steps)) }
 
@@ -66,7 +67,7 @@ var habits = []struct {
 		l.logOut(l.app())
 	}},
 	{"switches", 400, func(l *life) {
-		refusal := KeyedEvent{l.customer, event(consent.Refused, 0, "newsletter/post")}
+		refusal := KeyedEvent{l.customer, eventAt(event.Refused, 0, "newsletter/post")}
 		l.send(refusal, l.form(l.customer, "recommendations/web"))
 	}},
 	{"tokens", 90, func(l *life) {
@@ -82,7 +83,7 @@ var habits = []struct {
 	}},
 	{"reassignment", 100, func(l *life) {
 		l.logIn(l.app())
-		l.send(KeyedEvent{l.app(), event(consent.Invalidated, 0)})
+		l.send(KeyedEvent{l.app(), eventAt(event.Invalidated, 0)})
 		l.logOut(l.app())
 	}},
 }
@@ -160,13 +161,13 @@ func drawStep(rt *rapid.T, l *life, ids []Key) []KeyedEvent {
 	at := rapid.SampledFrom([]consent.Time{0, 0, l.stamp - 1}).Draw(rt, "time")
 	form := l.form(id, permission)
 	form.Event.OccurredAt = at
-	refusal := KeyedEvent{id, event(consent.Refused, at, other)}
+	refusal := KeyedEvent{id, eventAt(event.Refused, at, other)}
 
 	switch rapid.IntRange(0, 8).Draw(rt, "step") {
 	case 0:
 		return linkEvents(0, ids[0], id)
 	case 1:
-		return []KeyedEvent{{id, event(consent.Unlinked, 0)}}
+		return []KeyedEvent{{id, eventAt(event.Unlinked, 0)}}
 	case 2:
 		return []KeyedEvent{refusal}
 	case 3:
@@ -177,7 +178,7 @@ func drawStep(rt *rapid.T, l *life, ids []Key) []KeyedEvent {
 		second.Event.Scope.Permissions = []string{other}
 		return []KeyedEvent{form, second}
 	case 5: // a replay, a confirmation or a use of any earlier form
-		kinds := []consent.EventKind{consent.Granted, consent.Confirmed, consent.Used}
+		kinds := []event.Kind{event.Granted, event.Confirmed, event.Used}
 		form.Event.Kind = rapid.SampledFrom(kinds).Draw(rt, "kind")
 		form.Event.Evidence.Source = "crm"
 		form.Event.Evidence.Reference = fmt.Sprint("forms/", rapid.Uint64Max(l.index()).Draw(rt, "form"))

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/store/internal/linkgraph"
 )
 
@@ -35,7 +37,7 @@ func (r *linkResolver) check() error {
 
 	// A retraction can restore links by canceling an Unlinked or another retraction.
 	histories := r.linkEventsWithRetractions()
-	periods := map[Key][]consent.LinkPeriod{}
+	periods := map[Key][]rules.LinkPeriod{}
 	for key, history := range histories {
 		periods[key] = txn.subject(key).record.LinkPeriods(history)
 	}
@@ -49,16 +51,16 @@ func (r *linkResolver) check() error {
 	r.exists = r.existingLinks(graph)
 	unlinkedAt := r.oldUnlinks()
 	for i := range events {
-		key, event := events[i].Key, &events[i].Event
+		key, ev := events[i].Key, &events[i].Event
 
 		// Count only new links, and skip ids that the same write unlinks again.
 		isEnded := func(id Key) bool {
-			return isOldEvent(event, txn.now) && event.OccurredAt < unlinkedAt[id]
+			return isOldEvent(ev, txn.now) && ev.OccurredAt < unlinkedAt[id]
 		}
-		if event.Kind != consent.Linked || r.exists[i] || isEnded(key) {
+		if ev.Kind != event.Linked || r.exists[i] || isEnded(key) {
 			continue
 		}
-		for _, other := range event.Linked {
+		for _, other := range ev.Linked {
 			if !isEnded(other) {
 				added[key] = append(added[key], other)
 			}
@@ -79,15 +81,15 @@ func (r *linkResolver) oldUnlinks() (unlinkedAt map[Key]consent.Time) {
 
 	unlinkedAt = map[Key]consent.Time{}
 	for i := range r.events {
-		key, event := r.events[i].Key, &r.events[i].Event
-		if event.Kind != consent.Unlinked || !isOldEvent(event, r.txn.now) || event.MayBeReplay() {
+		key, ev := r.events[i].Key, &r.events[i].Event
+		if ev.Kind != event.Unlinked || !isOldEvent(ev, r.txn.now) || ev.MayBeReplay() {
 			continue
 		}
 
 		// Ignore the unlink if the subject has any retraction. It may be a replay of a retracted
 		// unlink, in which case it ends no link.
-		if len(r.txn.historyOf(key, r.txn.subject(key), consent.Retracted)) == 0 {
-			unlinkedAt[key] = max(unlinkedAt[key], event.OccurredAt)
+		if len(r.txn.historyOf(key, r.txn.subject(key), event.Retracted)) == 0 {
+			unlinkedAt[key] = max(unlinkedAt[key], ev.OccurredAt)
 		}
 	}
 	return unlinkedAt
@@ -95,11 +97,11 @@ func (r *linkResolver) oldUnlinks() (unlinkedAt map[Key]consent.Time) {
 
 // linkEventsWithRetractions returns, for each subject with retractions in this write, its link
 // events with those retractions appended.
-func (r *linkResolver) linkEventsWithRetractions() map[Key][]consent.Event {
-	histories := map[Key][]consent.Event{}
+func (r *linkResolver) linkEventsWithRetractions() map[Key][]event.Event {
+	histories := map[Key][]event.Event{}
 	for i := range r.events {
-		key, event := r.events[i].Key, &r.events[i].Event
-		if event.Kind != consent.Retracted {
+		key, ev := r.events[i].Key, &r.events[i].Event
+		if ev.Kind != event.Retracted {
 			continue
 		}
 
@@ -107,7 +109,7 @@ func (r *linkResolver) linkEventsWithRetractions() map[Key][]consent.Event {
 			r.txn.loadHistory(key, r.txn.subject(key))
 			histories[key] = linkEventsOf(r.txn, key)
 		}
-		histories[key] = append(histories[key], *event)
+		histories[key] = append(histories[key], *ev)
 	}
 	return histories
 }
@@ -120,20 +122,20 @@ func (r *linkResolver) existingLinks(graph *linkgraph.Graph) []bool {
 	// over an unlink with the same timestamp. Restored links are always new too; otherwise a later
 	// restore would lose an Unlinked event.
 	mayEndLinks := slices.ContainsFunc(r.events, func(keyed KeyedEvent) bool {
-		return keyed.Event.Kind == consent.Retracted || keyed.Event.Kind == consent.Unlinked
+		return keyed.Event.Kind == event.Retracted || keyed.Event.Kind == event.Unlinked
 	})
 	if mayEndLinks || r.isRestored {
 		return exists
 	}
 
 	for i := range r.events {
-		key, event := r.events[i].Key, &r.events[i].Event
-		if event.Kind != consent.Linked || !r.isGroup(key, event.Linked) {
+		key, ev := r.events[i].Key, &r.events[i].Event
+		if ev.Kind != event.Linked || !r.isGroup(key, ev.Linked) {
 			continue
 		}
 		// A self-link always counts as existing. An indirect connection doesn't, because the ids in
 		// between may be unlinked later.
-		exists[i] = len(event.Linked) < 2 || graph.IsLinked(key, event.Linked)
+		exists[i] = len(ev.Linked) < 2 || graph.IsLinked(key, ev.Linked)
 	}
 	return exists
 }
@@ -195,15 +197,15 @@ func (r *linkResolver) isGroup(key Key, subjects []Key) bool {
 
 // resolve recomputes which ids are linked after the write. For each new Linked event, it stores in
 // effects whether the link took effect.
-func (r *linkResolver) resolve(effects []consent.Effect) {
+func (r *linkResolver) resolve(effects []event.Effect) {
 	var changed []*KeyedEvent
 	for i := range r.events {
-		key, event := r.events[i].Key, &r.events[i].Event
+		key, ev := r.events[i].Key, &r.events[i].Event
 
 		// A duplicate link is a no-op unless it arrives out of order, in which case it may predate
 		// an unlink.
-		isLate := event.OccurredAt < r.txn.subject(key).record.Newest()
-		if event.Kind.ChangesLinks() && (!r.exists[i] || isLate) {
+		isLate := ev.OccurredAt < r.txn.subject(key).record.Newest()
+		if ev.Kind.ChangesLinks() && (!r.exists[i] || isLate) {
 			changed = append(changed, &r.events[i])
 		}
 	}
@@ -215,16 +217,16 @@ func (r *linkResolver) resolve(effects []consent.Effect) {
 	}
 
 	for i := range r.events {
-		key, event := r.events[i].Key, &r.events[i].Event
+		key, ev := r.events[i].Key, &r.events[i].Event
 
 		// Set the effect of each new link. Duplicates keep the effect already computed.
-		if event.Kind != consent.Linked || r.exists[i] {
+		if ev.Kind != event.Linked || r.exists[i] {
 			continue
 		}
-		if r.isGroup(key, event.Linked) {
-			effects[i] = consent.Applied
+		if r.isGroup(key, ev.Linked) {
+			effects[i] = event.Applied
 		} else {
-			effects[i] = consent.Superseded // a later unlink has already ended the link
+			effects[i] = event.Superseded // a later unlink has already ended the link
 		}
 	}
 }
@@ -232,14 +234,14 @@ func (r *linkResolver) resolve(effects []consent.Effect) {
 // subjectsOf returns the subjects affected by the given link changes, and the earliest affected
 // time.
 func (r *linkResolver) subjectsOf(changed []*KeyedEvent) (subjects []Key, from consent.Time) {
-	from = consent.MaxTime
+	from = event.MaxTime
 	for _, keyed := range changed {
 		subjects = append(subjects, keyed.Key)
 		from = min(from, keyed.Event.OccurredAt)
 
 		// A retraction may also affect ids that the subject was previously linked to.
-		if keyed.Event.Kind == consent.Retracted {
-			from = consent.MinTime
+		if keyed.Event.Kind == event.Retracted {
+			from = event.MinTime
 			for _, earlier := range linkEventsOf(r.txn, keyed.Key) {
 				subjects = append(subjects, earlier.Linked...)
 			}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/unlinkmode"
 	"github.com/consentd/consentd/store/internal/linkgraph"
 )
@@ -16,7 +17,7 @@ import (
 // links directly, and reports whether that was possible. changed holds the link-changing events.
 func (r *linkResolver) relinkDirectly(changed []*KeyedEvent) bool {
 	switch {
-	case len(changed) == 1 && changed[0].Event.Kind == consent.Unlinked:
+	case len(changed) == 1 && changed[0].Event.Kind == event.Unlinked:
 		return r.leaveGroup(changed[0].Key, &changed[0].Event)
 	case len(changed) == 2 && isLinkOf(changed[0], changed[1]):
 		a, b := changed[0], changed[1]
@@ -32,22 +33,22 @@ func isLinkOf(a, b *KeyedEvent) bool {
 	ids := []Key{a.Key, b.Key}
 	slices.SortFunc(ids, compareKeys)
 	linksBoth := func(keyed *KeyedEvent) bool {
-		return keyed.Event.Kind == consent.Linked && slices.Equal(keyed.Event.Linked, ids)
+		return keyed.Event.Kind == event.Linked && slices.Equal(keyed.Event.Linked, ids)
 	}
 	return a.Key != b.Key && linksBoth(a) && linksBoth(b)
 }
 
 // isOnlyChange reports whether the current log entry changes the subject only by appending event,
 // which must be newer than the rest of its history.
-func (s *pendingSubject) isOnlyChange(event *consent.Event) bool {
+func (s *pendingSubject) isOnlyChange(ev *event.Event) bool {
 	isPlain := s.record.ReassignedAt() == 0 && (s.links == nil || !s.links.relinked)
-	addsOnlyEvent := len(s.changes) == 1 && s.changes[0].event.event == event
-	return isPlain && addsOnlyEvent && event.OccurredAt > s.before.Newest()
+	addsOnlyEvent := len(s.changes) == 1 && s.changes[0].event.event == ev
+	return isPlain && addsOnlyEvent && ev.OccurredAt > s.before.Newest()
 }
 
 // leaveGroup ends a subject's links at an unlink that is its newest event. The other ids stay
 // linked to each other.
-func (r *linkResolver) leaveGroup(key Key, unlink *consent.Event) bool {
+func (r *linkResolver) leaveGroup(key Key, unlink *event.Event) bool {
 	// The fast path handles only LeaveAndShare. After the unlinks that older releases wrote, the
 	// ids no longer share even their past events.
 	s := r.txn.subject(key)
@@ -81,10 +82,10 @@ func (r *linkResolver) joinGroup(added, member *KeyedEvent) bool {
 	}
 
 	hasLeft := false
-	isEnd := func(kind consent.EventKind) bool {
-		return kind == consent.Unlinked || kind == consent.Retracted
+	isEnd := func(kind event.Kind) bool {
+		return kind == event.Unlinked || kind == event.Retracted
 	}
-	r.txn.eachEventAfterChanges(member.Key, consent.MinTime, isEnd, func(*storedEvent) bool {
+	r.txn.eachEventAfterChanges(member.Key, event.MinTime, isEnd, func(*storedEvent) bool {
 		hasLeft = true
 		return false
 	})

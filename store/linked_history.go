@@ -4,15 +4,18 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
-// This file implements consent.LinkedHistory, through which a merge reads the histories of linked
+// This file implements rules.LinkedHistory, through which a merge reads the histories of linked
 // ids.
 
 // canReferenceForm reports whether events of this kind may share a reference with a consent under
 // another id. A confirmation is excluded, because it matters only with a consent under the same id.
-func canReferenceForm(kind consent.EventKind) bool {
-	return kind == consent.Granted || kind == consent.EvidenceAdded || kind == consent.Used
+func canReferenceForm(kind event.Kind) bool {
+	return kind == event.Granted || kind == event.EvidenceAdded || kind == event.Used
 }
 
 // sharedHistory is the part of a subject's history that a link shares, including the entry's
@@ -23,34 +26,34 @@ type sharedHistory struct {
 	link
 }
 
-func (h *sharedHistory) EventsAt(at consent.Time) []*consent.Event {
+func (h *sharedHistory) EventsAt(at consent.Time) []*event.Event {
 	return h.shared(h.txn.eventsAt(h.Key, h.subject.changes, at), nil)
 }
 
-func (h *sharedHistory) EventsOfKind(kind consent.EventKind) []*consent.Event {
+func (h *sharedHistory) EventsOfKind(kind event.Kind) []*event.Event {
 	return h.shared(h.txn.historyOf(h.Key, h.subject, kind), nil)
 }
 
-func (h *sharedHistory) EventsWith(references []string) []*consent.Event {
+func (h *sharedHistory) EventsWith(references []string) []*event.Event {
 	events := withChanges(h.txn.eventsWith(h.Key, references), h.subject.changes)
-	return h.shared(events, func(e *consent.Event) bool {
+	return h.shared(events, func(e *event.Event) bool {
 		return hasReference(e, references) && !isOfFormerOwner(e, h.link, h.subject.record)
 	})
 }
 
-func (h *sharedHistory) Erased(event *consent.Event) consent.Time {
-	return h.txn.erasedAt(h.Key, h.subject)(event)
+func (h *sharedHistory) Erased(ev *event.Event) consent.Time {
+	return h.txn.erasedAt(h.Key, h.subject)(ev)
 }
 
 // shared returns the events in history that also apply to the id at the other end of the link.
 // isWanted, if not nil, filters them further.
 func (h *sharedHistory) shared(
-	history []storedEvent, isWanted func(*consent.Event) bool,
-) (events []*consent.Event) {
+	history []storedEvent, isWanted func(*event.Event) bool,
+) (events []*event.Event) {
 	for i := range history {
-		event := history[i].event
-		if h.subject.record.SharesUntil(h.Until, event) && (isWanted == nil || isWanted(event)) {
-			events = append(events, event)
+		ev := history[i].event
+		if h.subject.record.SharesUntil(h.Until, ev) && (isWanted == nil || isWanted(ev)) {
+			events = append(events, ev)
 		}
 	}
 	return events
@@ -58,55 +61,55 @@ func (h *sharedHistory) shared(
 
 // isOfFormerOwner reports whether an event belongs to a reassigned id's former owner, while link l
 // belongs to its new owner. The reassignment time comes from the id's own record.
-func isOfFormerOwner(event *consent.Event, l link, own consent.Record) bool {
-	return event.OccurredAt <= own.ReassignedAt() && l.Until > own.ReassignedAt()
+func isOfFormerOwner(ev *event.Event, l link, own rules.Record) bool {
+	return ev.OccurredAt <= own.ReassignedAt() && l.Until > own.ReassignedAt()
 }
 
 // hasReference reports whether an event's form reference is in the sorted list.
-func hasReference(event *consent.Event, references []string) bool {
-	if !canReferenceForm(event.Kind) {
+func hasReference(ev *event.Event, references []string) bool {
+	if !canReferenceForm(ev.Kind) {
 		return false
 	}
-	_, found := slices.BinarySearch(references, event.Evidence.Reference)
+	_, found := slices.BinarySearch(references, ev.Evidence.Reference)
 	return found
 }
 
-// loadedHistory is a consent.LinkedHistory of events in memory.
+// loadedHistory is a rules.LinkedHistory of events in memory.
 type loadedHistory struct {
-	events []consent.RecordedEvent
-	erased func(*consent.Event) consent.Time // may be nil
+	events []backend.RecordedEvent
+	erased func(*event.Event) consent.Time // may be nil
 
 	// The events belong to a linked id. These fields hold the link to that id, and its record
 	// before merging with other ids.
 	link link
-	own  consent.Record
+	own  rules.Record
 }
 
-func (h loadedHistory) EventsAt(at consent.Time) []*consent.Event {
-	return h.filter(func(e *consent.Event) bool { return e.OccurredAt == at })
+func (h loadedHistory) EventsAt(at consent.Time) []*event.Event {
+	return h.filter(func(e *event.Event) bool { return e.OccurredAt == at })
 }
 
-func (h loadedHistory) EventsOfKind(kind consent.EventKind) []*consent.Event {
-	return h.filter(func(e *consent.Event) bool { return e.Kind == kind })
+func (h loadedHistory) EventsOfKind(kind event.Kind) []*event.Event {
+	return h.filter(func(e *event.Event) bool { return e.Kind == kind })
 }
 
-func (h loadedHistory) EventsWith(references []string) []*consent.Event {
-	return h.filter(func(e *consent.Event) bool {
+func (h loadedHistory) EventsWith(references []string) []*event.Event {
+	return h.filter(func(e *event.Event) bool {
 		return hasReference(e, references) && !isOfFormerOwner(e, h.link, h.own)
 	})
 }
 
-func (h loadedHistory) Erased(event *consent.Event) consent.Time {
+func (h loadedHistory) Erased(ev *event.Event) consent.Time {
 	if h.erased == nil {
 		return 0
 	}
-	return h.erased(event)
+	return h.erased(ev)
 }
 
-func (h loadedHistory) filter(isWanted func(*consent.Event) bool) (events []*consent.Event) {
+func (h loadedHistory) filter(isWanted func(*event.Event) bool) (events []*event.Event) {
 	for i := range h.events {
-		if event := &h.events[i].Event; isWanted(event) {
-			events = append(events, event)
+		if ev := &h.events[i].Event; isWanted(ev) {
+			events = append(events, ev)
 		}
 	}
 	return events

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/store/internal/linkgraph"
 )
 
@@ -15,8 +17,8 @@ import (
 // see dateUnlinks.
 
 // sharedRevocations are the kinds of events that revoke an opt-out under all ids of a person.
-var sharedRevocations = []consent.EventKind{
-	consent.ObjectionLifted, consent.Unsuppressed, consent.Unrestricted, consent.GroundsRecorded,
+var sharedRevocations = []event.Kind{
+	event.ObjectionLifted, event.Unsuppressed, event.Unrestricted, event.GroundsRecorded,
 }
 
 // dateSharedEvents backdates revocations and proofs without a timestamp to their first occurrence
@@ -82,11 +84,11 @@ func (s *pendingSubject) hasNewRevocation() bool {
 // backdated, under s or any id linked to it.
 func changesSharedTimes(txn *entryTxn, s *pendingSubject) bool {
 	return slices.ContainsFunc(s.changes[s.erasedChanges:], func(c eventChange) bool {
-		event := c.event.event
+		ev := c.event.event
 		switch {
-		case !event.Kind.DecidesSharedTimes():
+		case !rules.DecidesSharedTimes(ev.Kind):
 			return false
-		case event.Kind != consent.Granted && !event.IsDenial(), c.removed:
+		case ev.Kind != event.Granted && !ev.IsDenial(), c.removed:
 			// A revocation or proof may itself be a replay that must be backdated. A retraction or
 			// removal may eliminate the event to whose time a replay was backdated.
 			return true
@@ -94,7 +96,7 @@ func changesSharedTimes(txn *entryTxn, s *pendingSubject) bool {
 
 		// A consent or blocking event affects only how later events are backdated, so ignore it if
 		// it is newer than all events of this id and its linked ids.
-		isLate := func(id *pendingSubject) bool { return event.OccurredAt <= id.before.Newest() }
+		isLate := func(id *pendingSubject) bool { return ev.OccurredAt <= id.before.Newest() }
 		return isLate(s) || slices.ContainsFunc(othersInGroup(txn, s), isLate)
 	})
 }
@@ -177,13 +179,13 @@ func (d sharedDater) updateSharedTimes() (isChanged bool) {
 		return false
 	}
 
-	erasedUnderAny := func(event *consent.Event) (first consent.Time) {
+	erasedUnderAny := func(ev *event.Event) (first consent.Time) {
 		for _, id := range ids {
-			first = earliest(first, txn.erasedAt(id, txn.subject(id))(event))
+			first = earliest(first, txn.erasedAt(id, txn.subject(id))(ev))
 		}
 		return first
 	}
-	for _, shared := range consent.SharedTimes(own, others, erasedUnderAny) {
+	for _, shared := range rules.SharedTimes(own, others, erasedUnderAny) {
 		if d.setSharedTime(shared) {
 			isChanged = true
 		}
@@ -193,7 +195,7 @@ func (d sharedDater) updateSharedTimes() (isChanged bool) {
 
 // setSharedTime stores shared.At under a hash of the event shared.Key, to be looked up when the
 // record is rebuilt. It reports whether the time changed.
-func (d sharedDater) setSharedTime(shared consent.SharedTime) bool {
+func (d sharedDater) setSharedTime(shared rules.SharedTime) bool {
 	txn, key, s := d.txn, d.key, d.subject
 	known := earliest(shared.Key.OccurredAt, txn.erasedAt(key, s)(&shared.Key))
 	if shared.At == known {
@@ -244,18 +246,18 @@ func (s *pendingSubject) reassignmentsStaleFrom() consent.Time {
 	// An invalidation followed by an unlink can pass the id to a new owner, so recheck all unlinks
 	// if an invalidation arrives out of order.
 	isLate := func(c eventChange) bool {
-		return c.event.event.Kind == consent.Invalidated && c.event.at <= s.before.Newest()
+		return c.event.event.Kind == event.Invalidated && c.event.at <= s.before.Newest()
 	}
 	if s.hasNewRules() || slices.ContainsFunc(s.changes, isLate) {
-		return consent.MinTime
+		return event.MinTime
 	}
 	return s.links.regroupedFrom
 }
 
 // lastSharedTimes returns, for each unlink that may pass the id to a new owner, when the id was
-// last linked to another (see consent.LastSharedTime). It skips unlinks that this transaction can't
+// last linked to another (see rules.LastSharedTime). It skips unlinks that this transaction can't
 // have affected.
-func (d sharedDater) lastSharedTimes() (times []consent.SharedTime) {
+func (d sharedDater) lastSharedTimes() (times []rules.SharedTime) {
 	txn, key, s := d.txn, d.key, d.subject
 	ownEvents := sharedEvents(txn, currentLink(key))
 	from := s.reassignmentsStaleFrom()
@@ -267,7 +269,7 @@ func (d sharedDater) lastSharedTimes() (times []consent.SharedTime) {
 		if number == 0 || period.Until < from || len(period.Sets) == 0 {
 			continue
 		}
-		invalidatedAt := consent.InvalidationBefore(period.Until, ownEvents)
+		invalidatedAt := rules.InvalidationBefore(period.Until, ownEvents)
 		if invalidatedAt == 0 {
 			continue
 		}
@@ -275,7 +277,7 @@ func (d sharedDater) lastSharedTimes() (times []consent.SharedTime) {
 		// Ignore links made after the invalidation, because they may belong to the id's next owner.
 		graph := linkgraph.New(linkSource{txn: txn, before: invalidatedAt})
 		sharedUntil := min(period.Until, graph.LastLeaving(key, number))
-		times = append(times, consent.LastSharedTime(period.Until, sharedUntil))
+		times = append(times, rules.LastSharedTime(period.Until, sharedUntil))
 	}
 	return times
 }
@@ -302,19 +304,19 @@ func lacksEventToDate(txn *entryTxn, key Key) bool {
 	}
 
 	lacks := true
-	txn.eachEventAfterChanges(key, consent.MinTime, isRevocationOrProof, func(h *storedEvent) bool {
-		lacks = lacks && !h.event.HasSharedTime()
+	txn.eachEventAfterChanges(key, event.MinTime, isRevocationOrProof, func(h *storedEvent) bool {
+		lacks = lacks && !rules.HasSharedTime(h.event)
 		return lacks
 	})
 	return lacks
 }
 
-// eventsToDate collects the input for consent.SharedTimes: the events of ids[0], and the events of
+// eventsToDate collects the input for rules.SharedTimes: the events of ids[0], and the events of
 // its linked ids that also apply to it. It returns nil if there is nothing to compute.
-func eventsToDate(txn *entryTxn, ids []Key, links []link) (own, others []consent.Event) {
+func eventsToDate(txn *entryTxn, ids []Key, links []link) (own, others []event.Event) {
 	isOwnLong := txn.isVeryLong(ids[0])
 	if !isOwnLong {
-		own = eventsInLedger(txn, ids[0], consent.EventKind.DecidesSharedTimes)
+		own = eventsInLedger(txn, ids[0], rules.DecidesSharedTimes)
 	}
 
 	// Avoid reading a very long history unless this transaction can change how a replay is
@@ -326,9 +328,9 @@ func eventsToDate(txn *entryTxn, ids []Key, links []link) (own, others []consent
 	}
 
 	for _, l := range links {
-		for _, event := range eventsOfOtherID(txn, l.Key) {
-			if txn.subject(l.Key).record.SharesUntil(l.Until, &event) {
-				others = append(others, event)
+		for _, ev := range eventsOfOtherID(txn, l.Key) {
+			if txn.subject(l.Key).record.SharesUntil(l.Until, &ev) {
+				others = append(others, ev)
 			}
 		}
 	}
@@ -337,7 +339,7 @@ func eventsToDate(txn *entryTxn, ids []Key, links []link) (own, others []consent
 	// been replayed here, or the hash of an erased one. The blocking events of such a history
 	// aren't read, so a new revocation could be mistaken for a replay.
 	if isOwnLong {
-		isOriginal := func(e consent.Event) bool { return mayBeOriginal(e.Kind) }
+		isOriginal := func(e event.Event) bool { return mayBeOriginal(e.Kind) }
 		hasHashes := func(id Key) bool { return txn.hasHashes(id, txn.subject(id)) }
 		if !slices.ContainsFunc(others, isOriginal) && !slices.ContainsFunc(ids[1:], hasHashes) {
 			return nil, nil
@@ -353,14 +355,14 @@ func eventsToDate(txn *entryTxn, ids []Key, links []link) (own, others []consent
 
 // isRevocationOrProof reports whether events of this kind revoke an opt-out or add a proof. Only
 // those are backdated to their first occurrence under a linked id.
-func isRevocationOrProof(kind consent.EventKind) bool {
-	return kind == consent.EvidenceAdded || slices.Contains(sharedRevocations, kind)
+func isRevocationOrProof(kind event.Kind) bool {
+	return kind == event.EvidenceAdded || slices.Contains(sharedRevocations, kind)
 }
 
 // mayBeOriginal reports whether a revocation or proof can be a replay of an event of this kind.
 // That includes consents, because a proof counts as a replay of a consent with the same reference.
-func mayBeOriginal(kind consent.EventKind) bool {
-	return kind == consent.Granted || isRevocationOrProof(kind)
+func mayBeOriginal(kind event.Kind) bool {
+	return kind == event.Granted || isRevocationOrProof(kind)
 }
 
 // mayChangeOrigins reports whether the current log entry's changes to this id may affect how
@@ -375,21 +377,21 @@ func (s *pendingSubject) mayChangeOrigins() bool {
 	}
 
 	return slices.ContainsFunc(s.changes[s.erasedChanges:], func(c eventChange) bool {
-		return isRevocationOrProof(c.event.event.Kind) || c.event.event.Kind == consent.Retracted
+		return isRevocationOrProof(c.event.event.Kind) || c.event.event.Kind == event.Retracted
 	})
 }
 
 // assumedOptOuts returns a synthetic opt-out at the time of each proof. They stand in for the real
 // opt-outs of a history that is too long to read, so that a replayed proof is always backdated to
 // its first occurrence.
-func assumedOptOuts(events []consent.Event) (optOuts []consent.Event) {
+func assumedOptOuts(events []event.Event) (optOuts []event.Event) {
 	// Give the opt-outs an Evidence.Source that no caller can send (invalid UTF-8). If it matched a
 	// revocation's source, that revocation might not be recognized as a replay.
-	unknown := consent.Evidence{Source: "\xff"}
+	unknown := event.Evidence{Source: "\xff"}
 	for i := range events {
-		if events[i].Kind == consent.EvidenceAdded {
-			optOuts = append(optOuts, consent.Event{
-				Kind:       consent.Withdrawn,
+		if events[i].Kind == event.EvidenceAdded {
+			optOuts = append(optOuts, event.Event{
+				Kind:       event.Withdrawn,
 				OccurredAt: events[i].OccurredAt,
 				Evidence:   unknown,
 			})
@@ -401,19 +403,19 @@ func assumedOptOuts(events []consent.Event) (optOuts []consent.Event) {
 // eventsOfOtherID returns a linked id's events that can affect timestamps in other ids' histories.
 // It omits the blocking events of a very long history. That fails closed, because more revocations
 // are then treated as replays.
-func eventsOfOtherID(txn *entryTxn, key Key) []consent.Event {
+func eventsOfOtherID(txn *entryTxn, key Key) []event.Event {
 	if txn.isVeryLong(key) {
 		return eventsInLedger(txn, key, mayBeOriginal)
 	}
-	return eventsInLedger(txn, key, consent.EventKind.DecidesSharedTimes)
+	return eventsInLedger(txn, key, rules.DecidesSharedTimes)
 }
 
 // eventsInLedger reads a subject's events of the wanted kinds from the ledger, and applies this
 // transaction's changes. It doesn't use the history already in memory, which may omit replayed
 // blocking events on some replicas.
 func eventsInLedger(
-	txn *entryTxn, key Key, isWanted func(consent.EventKind) bool,
-) (events []consent.Event) {
+	txn *entryTxn, key Key, isWanted func(event.Kind) bool,
+) (events []event.Event) {
 	for _, h := range withChanges(txn.eventsOfKind(key, isWanted), txn.subject(key).changes) {
 		if isWanted(h.event.Kind) {
 			events = append(events, h.recorded().ToFold())

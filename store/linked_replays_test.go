@@ -6,15 +6,16 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // lengthen writes Used events for key until its history is too long to share with linked ids.
 func (f *feeder) lengthen(key Key) {
 	f.tb.Helper()
-	uses := make([]consent.Event, MaxUntestedEvents)
+	uses := make([]event.Event, MaxUntestedEvents)
 	for i := range uses {
-		uses[i] = event(consent.Used, f.stamp+1+consent.Time(i), "bills")
+		uses[i] = eventAt(event.Used, f.stamp+1+consent.Time(i), "bills")
 	}
 	f.stamp += MaxUntestedEvents
 
@@ -46,8 +47,8 @@ func TestLongHistoriesDateReplays(t *testing.T) {
 	t.Parallel()
 	address, number := nthKey(1), nthKey(2)
 	proof := granted(0, "stock")
-	proof.Kind = consent.EvidenceAdded
-	revocation := event(consent.ObjectionLifted, 0, "games")
+	proof.Kind = event.EvidenceAdded
+	revocation := eventAt(event.ObjectionLifted, 0, "games")
 	revocation.Evidence.Source = "crm"
 
 	for i, long := range []Key{address, number} {
@@ -56,11 +57,11 @@ func TestLongHistoriesDateReplays(t *testing.T) {
 			f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
 			f.mustPutPolicy([]byte(refoldedPolicy), "")
 			f.lengthen(long)
-			say := func(key Key, events ...consent.Event) { f.mustApply(f.command(key, events...)) }
+			say := func(key Key, events ...event.Event) { f.mustApply(f.command(key, events...)) }
 
 			say(address, proof, revocation)
-			say(address, event(consent.Withdrawn, 0, "stock"), event(consent.Objected, 0, "games"))
-			say(number, event(consent.Granted, f.stamp+1, "stock"))
+			say(address, eventAt(event.Withdrawn, 0, "stock"), eventAt(event.Objected, 0, "games"))
+			say(number, eventAt(event.Granted, f.stamp+1, "stock"))
 			say(number, proof)
 			f.link(address, number)
 			say(number, revocation)
@@ -72,7 +73,7 @@ func TestLongHistoriesDateReplays(t *testing.T) {
 
 			proof := proof
 			proof.Evidence.Reference = "form-2"
-			say(number, proof, event(consent.ObjectionLifted, f.stamp+1, "games"))
+			say(number, proof, eventAt(event.ObjectionLifted, f.stamp+1, "games"))
 			for _, permission := range []string{"stock", "games"} {
 				if !f.allows(number, permission) {
 					t.Errorf("allows(%s) after a new event = false, want true", permission)
@@ -86,12 +87,12 @@ func TestLongHistoriesDateReplays(t *testing.T) {
 // must not revoke the new owner's opt-out.
 func TestFormerOwnersRevocationStaysOld(t *testing.T) {
 	t.Parallel()
-	revocation := event(consent.ObjectionLifted, 0, "games")
+	revocation := eventAt(event.ObjectionLifted, 0, "games")
 	revocation.Evidence.Reference = "ticket-1"
 
 	h := newReassignment(t)
 	h.mustApply(h.command(h.customer, revocation))
-	h.say(event(consent.Linked, 0), event(consent.Invalidated, 0), event(consent.Unlinked, 0))
-	h.say(event(consent.Objected, 0, "games"), revocation)
+	h.say(eventAt(event.Linked, 0), eventAt(event.Invalidated, 0), eventAt(event.Unlinked, 0))
+	h.say(eventAt(event.Objected, 0, "games"), revocation)
 	h.check(false, false)
 }

@@ -7,17 +7,18 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // BenchmarkLongHistory measures appending one event per entry to an existing history. cpu-us/op is
 // the CPU time, including the leader's dry run and the ledger's background work.
 func BenchmarkLongHistory(b *testing.B) {
-	of := func(kind consent.EventKind, at func(f *feeder) consent.Time) func(*feeder) consent.Event {
-		return func(f *feeder) consent.Event {
-			e := event(kind, at(f), "newsletter/email")
+	of := func(kind event.Kind, at func(f *feeder) consent.Time) func(*feeder) event.Event {
+		return func(f *feeder) event.Event {
+			e := eventAt(kind, at(f), "newsletter/email")
 			if !e.IsDenial() {
-				e.Evidence = consent.Evidence{
-					NoticeVersion: 3, Method: consent.MethodWebForm, Source: "shop",
+				e.Evidence = event.Evidence{
+					NoticeVersion: 3, Method: event.MethodWebForm, Source: "shop",
 					Reference: fmt.Sprint("ref-", f.ids),
 				}
 			}
@@ -27,16 +28,16 @@ func BenchmarkLongHistory(b *testing.B) {
 	now := func(*feeder) consent.Time { return 0 }
 	for _, c := range []struct {
 		name string
-		next func(f *feeder) consent.Event
+		next func(f *feeder) event.Event
 	}{
-		{"consent", of(consent.Granted, now)}, {"use", of(consent.Used, now)},
-		{"denial", of(consent.Withdrawn, now)},
+		{"consent", of(event.Granted, now)}, {"use", of(event.Used, now)},
+		{"denial", of(event.Withdrawn, now)},
 	} {
 		for _, n := range []int{10, 100_000} {
 			b.Run(fmt.Sprint(c.name, "/", n), func(b *testing.B) {
 				f := newFeeder(b, openStore(b, Options{Dir: b.TempDir()}))
 				f.mustPutPolicy(shopPolicy(b, 1), "")
-				write := func(events ...consent.Event) {
+				write := func(events ...event.Event) {
 					c, err := (&longID{feeder: f}).limit(f.command(nthKey(1), events...))
 					if err != nil {
 						b.Fatal(err)
@@ -44,13 +45,13 @@ func BenchmarkLongHistory(b *testing.B) {
 					f.apply(c)
 					f.log[len(f.log)-1] = nil
 				}
-				write(of(consent.Granted, now)(f))
+				write(of(event.Granted, now)(f))
 				for written := 1; written < n; {
-					events := make([]consent.Event, min(500, n-written))
+					events := make([]event.Event, min(500, n-written))
 					for i := range events {
 						f.ids++
 						at := f.stamp + 1 + consent.Time(i)
-						events[i] = of(consent.Used, func(*feeder) consent.Time { return at })(f)
+						events[i] = of(event.Used, func(*feeder) consent.Time { return at })(f)
 					}
 					write(events...)
 					written += len(events)

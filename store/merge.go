@@ -7,7 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/store/internal/recordmem"
 )
 
@@ -74,7 +75,7 @@ func (m *Merger) NewShare(ctx context.Context, cluster *Store) (float64, error) 
 		loop.Pace()
 		allWords += len(words)
 		own := cluster.Record(key, &buf)
-		if len(own) == 0 || own.Newest() < consent.Record(words).Newest() {
+		if len(own) == 0 || own.Newest() < rules.Record(words).Newest() {
 			newWords += len(words)
 		}
 		return ctx.Err() == nil
@@ -88,11 +89,11 @@ func (m *Merger) NewShare(ctx context.Context, cluster *Store) (float64, error) 
 // newer policies to that copy. It returns the size of the result. It may be called only once, and
 // deletes the unpacked source.
 func (m *Merger) Merge(
-	ctx context.Context, cluster io.Reader, rules consent.Rules,
+	ctx context.Context, cluster io.Reader, ruleVersion version.Rules,
 ) (MergeReport, Stats, error) {
 	// The rules order arrivals by log index, and then by time. The indexes of two logs can't be
 	// compared, so the events of both sides get the same one, as they do in a restore.
-	plan := &restorePlan{index: 1, rules: rules}
+	plan := &restorePlan{index: 1, rules: ruleVersion}
 	to, err := m.unpackCluster(ctx, cluster, plan)
 	if err != nil {
 		return MergeReport{}, Stats{}, err

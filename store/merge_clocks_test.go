@@ -4,13 +4,14 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // retractDated retracts an event that has its own time.
-func (f *retentionFeeder) retractDated(key Key, of consent.Event) {
+func (f *retentionFeeder) retractDated(key Key, of event.Event) {
 	f.tb.Helper()
-	f.write(key, consent.Event{
-		Kind: consent.Retracted, Retraction: consent.Retraction{Of: of.ID()},
+	f.write(key, event.Event{
+		Kind: event.Retracted, Retraction: event.Retraction{Of: of.ID()},
 	})
 }
 
@@ -44,7 +45,7 @@ func TestMergeCorrectsSlowClock(t *testing.T) {
 					at := firstStamp + hour
 					giving.stamp, withdrawing.stamp = at, at+test.delay
 					giving.giveUntilTomorrow(nthKey(1))
-					withdrawal := event(consent.Withdrawn, at-second, "ads")
+					withdrawal := eventAt(event.Withdrawn, at-second, "ads")
 					withdrawing.write(withdrawer, withdrawal)
 					if test.isRetracted {
 						withdrawing.retractDated(withdrawer, withdrawal)
@@ -65,9 +66,9 @@ func TestMergeCorrectsSlowClock(t *testing.T) {
 func TestReplayAfterMergeKeepsSlowOptOut(t *testing.T) {
 	t.Parallel()
 	at := firstStamp + hour
-	for name, optOut := range map[string]consent.Event{
-		"withdrawal": event(consent.Withdrawn, at-minute, "ads"),
-		"erasure":    event(consent.Erased, at-minute),
+	for name, optOut := range map[string]event.Event{
+		"withdrawal": eventAt(event.Withdrawn, at-minute, "ads"),
+		"erasure":    eventAt(event.Erased, at-minute),
 	} {
 		for _, withdrawnAt := range []string{"cluster", "source"} {
 			t.Run(name+"/"+withdrawnAt, func(t *testing.T) {
@@ -107,7 +108,7 @@ func TestMergedConsentStaysRetractable(t *testing.T) {
 	cluster, source := newRetentionFeeder(t), newRetentionFeeder(t)
 	source.stamp, cluster.stamp = at, at+minute
 	source.write(nthKey(1), given)
-	cluster.write(nthKey(1), event(consent.Withdrawn, at-minute, "calls/phone"))
+	cluster.write(nthKey(1), eventAt(event.Withdrawn, at-minute, "calls/phone"))
 
 	cluster.stamp = at + hour
 	cluster.merge(snapshotOf(t, source.store))

@@ -7,6 +7,9 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // mergeFilter finds the data of a merge's source that the cluster has deleted, by a purge or by
@@ -37,9 +40,9 @@ func newMergeFilter(source *replacedState, cluster *state) (*mergeFilter, error)
 		}
 
 		// Binding fails if the source has too many names. Its ids then count as unexpired.
-		if policy, names, err := ours.Policy.Bind(0, theirs.Names); err == nil {
+		if pol, names, err := ours.Policy.Bind(0, theirs.Names); err == nil {
 			now := cluster.retention.Load().Tenants[ours.Number].Clock.Trusted
-			tenant := &consent.Tenant{Policy: policy, Names: names}
+			tenant := &policy.Tenant{Policy: pol, Names: names}
 			f.expiry[theirs.Number] = retention.NewRules(tenant, now)
 		}
 	}
@@ -56,7 +59,7 @@ func newMergeFilter(source *replacedState, cluster *state) (*mergeFilter, error)
 // So any purge may have been that of this tenant, unless the cluster has had a tenant of that name
 // for as long as the source.
 func latestPurge(
-	cluster *state, source *replacedState, theirs *consent.Tenant,
+	cluster *state, source *replacedState, theirs *policy.Tenant,
 ) (consent.Time, error) {
 	if len(cluster.retention.Load().Purged) == 0 || theirs.Policy == nil {
 		return 0, nil
@@ -86,12 +89,12 @@ func (f *mergeFilter) mayBePurged(tenant uint32) bool { return f.purgedBy[tenant
 
 // isForgotten reports whether the cluster's retention would delete an id as the source has it. A
 // merge must store no hashes for such an id, because retention never deletes an id with hashes.
-func (f *mergeFilter) isForgotten(subject Key, record consent.Record) bool {
+func (f *mergeFilter) isForgotten(subject Key, record rules.Record) bool {
 	if len(record) == 0 {
 		return false
 	}
-	rules := f.expiry[record.Tenant()]
-	if rules == nil || rules.Expired(record) == nil {
+	ruleVersion := f.expiry[record.Tenant()]
+	if ruleVersion == nil || ruleVersion.Expired(record) == nil {
 		return false
 	}
 
@@ -104,11 +107,11 @@ func (f *mergeFilter) isForgotten(subject Key, record consent.Record) bool {
 // history. hasLostOptOuts is set if the cluster may have deleted the subject's events, including
 // any opt-outs that overrode the source's consents.
 func withoutDeleted(
-	txn *entryTxn, subject Key, survivors []consent.Survivor, sent []consent.Event,
+	txn *entryTxn, subject Key, survivors []rules.Survivor, sent []event.Event,
 	hasLostOptOuts bool,
-) []consent.Survivor {
+) []rules.Survivor {
 	var known *knownReplays
-	return slices.DeleteFunc(survivors, func(s consent.Survivor) bool {
+	return slices.DeleteFunc(survivors, func(s rules.Survivor) bool {
 		if !sent[s.Of].CanBeReplaced() {
 			return hasLostOptOuts && isConsent(&s.Event)
 		}
@@ -122,22 +125,22 @@ func withoutDeleted(
 
 // knownReplays describes the links and attributes in the cluster's history of a subject.
 type knownReplays struct {
-	times   map[consent.EventID][]consent.Time // by contentOf, in ascending order
+	times   map[event.ID][]consent.Time // by contentOf, in ascending order
 	unlinks []consent.Time
 }
 
 // contentOf identifies the events that link the same ids, or set the same attributes.
-func contentOf(e *consent.Event) consent.EventID {
-	content := consent.Event{Kind: e.Kind, Attributes: e.Attributes, Linked: e.Linked}
+func contentOf(e *event.Event) event.ID {
+	content := event.Event{Kind: e.Kind, Attributes: e.Attributes, Linked: e.Linked}
 	return content.ID()
 }
 
 func readKnownReplays(txn *entryTxn, subject Key) *knownReplays {
-	known := &knownReplays{times: map[consent.EventID][]consent.Time{}}
+	known := &knownReplays{times: map[event.ID][]consent.Time{}}
 	first := eventKey(nil, subject, eventPosition{})
 	txn.eachEvent(first, nil, func(stored storedEvent) error {
 		switch e := stored.event; {
-		case e.Kind == consent.Unlinked:
+		case e.Kind == event.Unlinked:
 			known.unlinks = append(known.unlinks, stored.at)
 		case e.CanBeReplaced():
 			content := contentOf(e)
@@ -152,14 +155,14 @@ func readKnownReplays(txn *entryTxn, subject Key) *knownReplays {
 //
 // A CRM sends Anna's wrong birth date every night, and the cluster keeps the first and the last of
 // these events. Both are retracted. An old backup has a third one, which must not come back.
-func (k *knownReplays) hasPruned(e *consent.Event) bool {
+func (k *knownReplays) hasPruned(e *event.Event) bool {
 	times := k.times[contentOf(e)]
 	next, isStored := slices.BinarySearch(times, e.OccurredAt)
 	if isBetweenReplays := next > 0 && next < len(times); isStored || !isBetweenReplays {
 		return false
 	}
 
-	if e.Kind == consent.Linked {
+	if e.Kind == event.Linked {
 		interrupts := func(at consent.Time) bool { return times[next-1] <= at && at <= times[next] }
 		return !slices.ContainsFunc(k.unlinks, interrupts)
 	}

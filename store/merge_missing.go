@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // A merge adds no consents without a start or end date. This file counts those that the cluster
@@ -11,14 +13,14 @@ import (
 
 // omittedEvents returns the events of sent[first:end] that aren't retracted and don't survive.
 func omittedEvents(
-	sent []consent.Event, first, end int, survivors []consent.Survivor,
-) (omitted []*consent.Event) {
+	sent []event.Event, first, end int, survivors []rules.Survivor,
+) (omitted []*event.Event) {
 	survives := make([]bool, len(sent))
 	for _, survivor := range survivors {
 		survives[survivor.Of] = true
 	}
 
-	retractedBy := consent.Retractions(sent)
+	retractedBy := rules.Retractions(sent)
 	for i := first; i < end; i++ {
 		isRetracted := i < len(retractedBy) && retractedBy[i] >= 0
 		if !isRetracted && !survives[i] {
@@ -31,12 +33,12 @@ func omittedEvents(
 // countMissingConsents returns how many of the source's omitted events are consents that the
 // cluster lacks. A consent that an erasure covers isn't missing, because it must not be replayed.
 func countMissingConsents(
-	txn *entryTxn, subject Key, omitted []*consent.Event, erasedAt consent.Time,
+	txn *entryTxn, subject Key, omitted []*event.Event, erasedAt consent.Time,
 ) uint64 {
 	var known knownProofs
 	var consents, confirmations uint64
-	for _, event := range omitted {
-		if !hasProof(event.Kind) || event.IsDenial() || event.OccurredAt <= erasedAt {
+	for _, ev := range omitted {
+		if !hasProof(ev.Kind) || ev.IsDenial() || ev.OccurredAt <= erasedAt {
 			continue
 		}
 		if known == nil {
@@ -44,8 +46,8 @@ func countMissingConsents(
 		}
 
 		switch {
-		case known.has(event):
-		case event.Kind == consent.Confirmed:
+		case known.has(ev):
+		case ev.Kind == event.Confirmed:
 			confirmations++
 		default:
 			consents++
@@ -56,19 +58,19 @@ func countMissingConsents(
 	return max(consents, confirmations)
 }
 
-func hasProof(kind consent.EventKind) bool {
-	return kind == consent.Granted || kind == consent.Confirmed
+func hasProof(kind event.Kind) bool {
+	return kind == event.Granted || kind == event.Confirmed
 }
 
 // proof identifies a consent or a confirmation of one permission, and its replays. Event ids
 // wouldn't do, because they include the time, and a replay may be sent without one.
 type proof struct {
-	kind                          consent.EventKind
+	kind                          event.Kind
 	permission, source, reference string
 }
 
-func proofsOf(event *consent.Event) (proofs []proof) {
-	for _, part := range event.SplitByPermission() {
+func proofsOf(ev *event.Event) (proofs []proof) {
+	for _, part := range ev.SplitByPermission() {
 		proofs = append(proofs, proof{
 			part.Kind, part.FormPermission(), part.Evidence.Source, part.Evidence.Reference,
 		})
@@ -92,9 +94,9 @@ func readKnownProofs(txn *entryTxn, subject Key) knownProofs {
 
 // has reports whether the cluster has an event or a replay of it. An event with its own time is new
 // if it is later than all others with its proof.
-func (k knownProofs) has(event *consent.Event) bool {
-	return !slices.ContainsFunc(proofsOf(event), func(p proof) bool {
+func (k knownProofs) has(ev *event.Event) bool {
+	return !slices.ContainsFunc(proofsOf(ev), func(p proof) bool {
 		latest, found := k[p]
-		return !found || (latest < event.OccurredAt && !event.MayBeReplay())
+		return !found || (latest < ev.OccurredAt && !ev.MayBeReplay())
 	})
 }

@@ -3,7 +3,7 @@ package store
 import (
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 func TestMergeCountsMissingConsents(t *testing.T) {
@@ -15,15 +15,15 @@ func TestMergeCountsMissingConsents(t *testing.T) {
 	limited := given
 	limited.Terms.ExpiresAt = firstStamp + hour
 	invalid := given
-	invalid.Evidence.Method = consent.MethodPreTicked
+	invalid.Evidence.Method = event.MethodPreTicked
 
-	confirmed := event(consent.Confirmed, firstStamp+second, "calls/phone")
-	erased := event(consent.Erased, 0)
-	retracted := consent.Event{
-		Kind: consent.Retracted, Retraction: consent.Retraction{Of: given.ID()},
+	confirmed := eventAt(event.Confirmed, firstStamp+second, "calls/phone")
+	erased := eventAt(event.Erased, 0)
+	retracted := event.Event{
+		Kind: event.Retracted, Retraction: event.Retraction{Of: given.ID()},
 	}
 
-	type events = []consent.Event
+	type events = []event.Event
 	for _, test := range []struct {
 		name            string
 		cluster, source events
@@ -31,7 +31,7 @@ func TestMergeCountsMissingConsents(t *testing.T) {
 	}{
 		{"only in the source", nil, events{given}, 1},
 		{"only in the cluster", events{given}, nil, 0},
-		{"in both", events{given}, events{given, event(consent.Objected, 0, "stats")}, 0},
+		{"in both", events{given}, events{given, eventAt(event.Objected, 0, "stats")}, 0},
 		{"replayed without its time", events{timeless}, events{given}, 0},
 		{"replayed in part", events{granted(firstStamp, "ads")}, events{given}, 1},
 		{"the source has only a replay", events{given}, events{timeless}, 0},

@@ -11,12 +11,13 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-	"github.com/google/go-cmp/cmp"
-	"pgregory.net/rapid"
-
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrapid"
+	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
 )
 
 // forkedSubjects is the number of ids in a fork. Few ids make the histories interact.
@@ -85,14 +86,14 @@ func drawForkedKey(rt *rapid.T) Key {
 
 // drawRetraction makes w retract an event that all of its sides have, and that accept selects. It
 // returns false if there is none.
-func (f *fork) drawRetraction(rt *rapid.T, w *forkedWrite, accept func(*consent.Event) bool) bool {
+func (f *fork) drawRetraction(rt *rapid.T, w *forkedWrite, accept func(*event.Event) bool) bool {
 	side := f.cluster
 	if w.inSource {
 		side = f.source
 	}
 	key := drawForkedKey(rt)
 	events := history(side.tb, side.store, key)
-	events = slices.DeleteFunc(events, func(e consent.RecordedEvent) bool {
+	events = slices.DeleteFunc(events, func(e backend.RecordedEvent) bool {
 		return !accept(&e.Event) || e.RetainedUntil != 0
 	})
 	if len(events) == 0 {
@@ -103,8 +104,8 @@ func (f *fork) drawRetraction(rt *rapid.T, w *forkedWrite, accept func(*consent.
 	w.target = slices.IndexFunc(f.writes, func(w forkedWrite) bool {
 		return w.stamp+second == of.Stamp
 	})
-	w.events = []KeyedEvent{{key, consent.Event{
-		Kind: consent.Retracted, Retraction: consent.Retraction{Of: of.Event.ID()},
+	w.events = []KeyedEvent{{key, event.Event{
+		Kind: event.Retracted, Retraction: event.Retraction{Of: of.Event.ID()},
 	}}}
 	return true
 }
@@ -113,38 +114,38 @@ func (f *fork) drawRetraction(rt *rapid.T, w *forkedWrite, accept func(*consent.
 func (f *fork) drawModeled(rt *rapid.T, w *forkedWrite) {
 	key := drawForkedKey(rt)
 	permission := rapid.SampledFrom([]string{"news/email", "catalogue/post"}).Draw(rt, "permission")
-	kind := rapid.SampledFrom([]consent.EventKind{
-		consent.Granted, consent.Granted, consent.Granted, consent.Withdrawn, consent.Withdrawn,
-		consent.Objected, consent.ObjectionLifted, consent.Suppressed, consent.Unsuppressed,
-		consent.Erased, consent.AttributesSet, consent.Linked, consent.Retracted,
+	kind := rapid.SampledFrom([]event.Kind{
+		event.Granted, event.Granted, event.Granted, event.Withdrawn, event.Withdrawn,
+		event.Objected, event.ObjectionLifted, event.Suppressed, event.Unsuppressed,
+		event.Erased, event.AttributesSet, event.Linked, event.Retracted,
 	}).Draw(rt, "kind")
 
-	e := event(kind, 0, permission)
+	e := eventAt(kind, 0, permission)
 	switch kind {
-	case consent.Granted:
+	case event.Granted:
 		e = granted(0, "news/email")
 		e.Evidence.Reference = fmt.Sprint("form-", len(f.writes))
 		if rapid.Bool().Draw(rt, "an end date") {
 			e.Terms.ExpiresAt = firstStamp + rapid.SampledFrom([]consent.Time{30 * second, hour}).
 				Draw(rt, "end")
 		}
-	case consent.Suppressed, consent.Unsuppressed, consent.Erased:
-		e.Scope = consent.Scope{}
-	case consent.AttributesSet:
+	case event.Suppressed, event.Unsuppressed, event.Erased:
+		e.Scope = event.Scope{}
+	case event.AttributesSet:
 		year := rapid.SampledFrom([]uint16{1980, 2020}).Draw(rt, "born")
-		e = consent.Event{Kind: kind}
-		e.Attributes.BirthDate = &consent.Date{Year: year, Month: 1, Day: 1}
-	case consent.Linked:
+		e = event.Event{Kind: kind}
+		e.Attributes.BirthDate = &event.Date{Year: year, Month: 1, Day: 1}
+	case event.Linked:
 		w.events = linkEvents(0, nthKey(1), nthKey(2))
 		return
-	case consent.Retracted:
-		isAnswer := func(e *consent.Event) bool {
-			return e.Kind == consent.Granted || e.Kind == consent.Withdrawn
+	case event.Retracted:
+		isAnswer := func(e *event.Event) bool {
+			return e.Kind == event.Granted || e.Kind == event.Withdrawn
 		}
 		if f.drawRetraction(rt, w, isAnswer) {
 			return
 		}
-		e.Kind = consent.Refused
+		e.Kind = event.Refused
 	default:
 	}
 	w.events = []KeyedEvent{{key, e}}
@@ -158,16 +159,16 @@ func (f *fork) isMerged(i int) bool {
 	}
 
 	isRetracted := slices.ContainsFunc(f.writes, func(other forkedWrite) bool {
-		return other.events[0].Event.Kind == consent.Retracted && other.target == i
+		return other.events[0].Event.Kind == event.Retracted && other.target == i
 	})
 	switch e := w.events[0].Event; e.Kind {
-	case consent.ObjectionLifted, consent.Unsuppressed:
+	case event.ObjectionLifted, event.Unsuppressed:
 		return false
-	case consent.Retracted:
-		return f.writes[w.target].events[0].Event.Kind == consent.Granted
-	case consent.Granted:
+	case event.Retracted:
+		return f.writes[w.target].events[0].Event.Kind == event.Granted
+	case event.Granted:
 		return e.Terms.ExpiresAt != 0 && !isRetracted && !f.isErasedInSource(i)
-	case consent.AttributesSet:
+	case event.AttributesSet:
 		return !f.isErasedInSource(i)
 	default:
 		return !isRetracted
@@ -178,7 +179,7 @@ func (f *fork) isMerged(i int) bool {
 func (f *fork) isErasedInSource(i int) bool {
 	key := f.writes[i].events[0].Key
 	return slices.ContainsFunc(f.writes[i:], func(w forkedWrite) bool {
-		return w.inSource && w.events[0].Key == key && w.events[0].Event.Kind == consent.Erased
+		return w.inSource && w.events[0].Key == key && w.events[0].Event.Kind == event.Erased
 	})
 }
 
@@ -193,8 +194,8 @@ func openStream(t *testing.T, rt *rapid.T, stream []byte) *feeder {
 }
 
 // forkedHistories returns the events of each id of a fork.
-func (f *feeder) forkedHistories() map[Key][]consent.Event {
-	histories := map[Key][]consent.Event{}
+func (f *feeder) forkedHistories() map[Key][]event.Event {
+	histories := map[Key][]event.Event{}
 	for n := range uint64(forkedSubjects) {
 		for _, recorded := range history(f.tb, f.store, nthKey(n+1)) {
 			histories[nthKey(n+1)] = append(histories[nthKey(n+1)], recorded.Event)
@@ -244,20 +245,20 @@ func (f *fork) drawTimedAnswer(rt *rapid.T, w *forkedWrite) {
 	permissions := rapid.SampledFrom([][]string{
 		{"news/email"}, {"stock/email"}, {"news/email", "stock/email"},
 	}).Draw(rt, "permissions")
-	kind := rapid.SampledFrom([]consent.EventKind{
-		consent.Granted, consent.Granted, consent.Withdrawn, consent.Refused, consent.Linked,
+	kind := rapid.SampledFrom([]event.Kind{
+		event.Granted, event.Granted, event.Withdrawn, event.Refused, event.Linked,
 	}).Draw(rt, "kind")
 
 	e := granted(sentAt, permissions...)
 	switch kind {
-	case consent.Linked:
+	case event.Linked:
 		w.events = linkEvents(0, nthKey(1), nthKey(rapid.Uint64Range(2, 3).Draw(rt, "alias")))
 		return
-	case consent.Granted:
+	case event.Granted:
 		e.Terms.ExpiresAt = firstStamp + 24*hour
 	default:
 		lag := rapid.SampledFrom([]consent.Time{0, minute, 4 * minute}).Draw(rt, "clock lag")
-		e = event(kind, sentAt-lag, permissions...)
+		e = eventAt(kind, sentAt-lag, permissions...)
 	}
 
 	// Two opt-outs that are moved to the same consent would otherwise be equal, and their side
@@ -385,7 +386,7 @@ func TestMergeWithFailedRead(t *testing.T) {
 // drawAny draws a write of any kind, including replays. It retracts no erasure, because a merge
 // then rightly brings the erased restrictions back.
 func (f *fork) drawAny(rt *rapid.T, w *forkedWrite) {
-	isRetractable := func(e *consent.Event) bool { return e.Kind != consent.Erased }
+	isRetractable := func(e *event.Event) bool { return e.Kind != event.Erased }
 
 	switch what := rapid.IntRange(0, 9).Draw(rt, "what"); {
 	case what == 0:
@@ -396,7 +397,7 @@ func (f *fork) drawAny(rt *rapid.T, w *forkedWrite) {
 		// and a merge would count the unstripped event as new.
 		e := drawAnyFact(rt)
 		if answer := e.Attributes.GuardianAuthorised; answer != nil {
-			e.Attributes = consent.Attributes{GuardianAuthorised: answer}
+			e.Attributes = event.Attributes{GuardianAuthorised: answer}
 		}
 		w.events = []KeyedEvent{{drawForkedKey(rt), e}}
 	}

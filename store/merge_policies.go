@@ -7,7 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // MergedPolicy reports whether a merge has applied the source's policy of a tenant.
@@ -24,7 +25,7 @@ type MergedPolicy struct {
 // can fail the merge, because the source's opt-outs matter more.
 type policyMerger struct {
 	keeper *survivorKeeper
-	before map[string]*consent.Tenant // the cluster's tenants before the merge
+	before map[string]*policy.Tenant // the cluster's tenants before the merge
 }
 
 // run returns the source's policies that differ from the cluster's.
@@ -50,7 +51,7 @@ func (m policyMerger) run() (list []MergedPolicy, err error) {
 }
 
 // mergePolicy applies the policy of one of the source's tenants, or finds a reason not to.
-func (m policyMerger) mergePolicy(theirs *consent.Tenant) (_ MergedPolicy, differs bool, _ error) {
+func (m policyMerger) mergePolicy(theirs *policy.Tenant) (_ MergedPolicy, differs bool, _ error) {
 	k := m.keeper
 	own, diverges, err := k.backupPolicy(theirs.Name, theirs)
 	if err != nil {
@@ -90,23 +91,23 @@ func (m policyMerger) mergePolicy(theirs *consent.Tenant) (_ MergedPolicy, diffe
 // copyVersions stores the source's policy versions from first on, after the cluster's own newest
 // version. It returns the newest version's number.
 func (m policyMerger) copyVersions(
-	theirs *consent.Tenant, first int64, own *consent.PolicyVersion,
+	theirs *policy.Tenant, first int64, own *backend.PolicyVersion,
 ) (newest int64, err error) {
 	k := m.keeper
 	newest = own.Version
 	for version := first; version <= theirs.Policy.Version; version++ {
-		policy, err := readPolicy(k.from.snapshot.pinned, policyRef{theirs.Number, version}, 0)
+		pol, err := readPolicy(k.from.snapshot.pinned, policyRef{theirs.Number, version}, 0)
 		if err != nil {
 			return 0, err
 		}
 
 		// The copy must not predate the cluster's policy, which the restore of the merged state
 		// would then bring back. Nor may it predate a purge, which the next merge would then miss.
-		policy.PutAt = max(policy.PutAt, own.PutAt, k.merge.purgedBy[theirs.Number])
+		pol.PutAt = max(pol.PutAt, own.PutAt, k.merge.purgedBy[theirs.Number])
 
 		txn := k.begin()
-		if next, err := withPolicy(txn, txn.tenant(theirs.Name), &policy); err == nil {
-			newest = putPolicy(txn, next, &policy)
+		if next, err := withPolicy(txn, txn.tenant(theirs.Name), &pol); err == nil {
+			newest = putPolicy(txn, next, &pol)
 		}
 	}
 	return newest, nil
@@ -115,7 +116,7 @@ func (m policyMerger) copyVersions(
 // reasonToSkip returns why the source's policy must not replace the cluster's own, or "". diverges
 // is false if the source's versions continue the cluster's.
 func (m policyMerger) reasonToSkip(
-	theirs *consent.Tenant, source, own *consent.PolicyVersion, diverges bool,
+	theirs *policy.Tenant, source, own *backend.PolicyVersion, diverges bool,
 ) (string, error) {
 	k := m.keeper
 	if own.Version == 0 {
@@ -137,7 +138,7 @@ func (m policyMerger) reasonToSkip(
 	}
 
 	err := k.store.CheckPolicy(theirs.Name, theirs.Policy, source.Document)
-	if conflict, isConflict := errors.AsType[*consent.PolicyError](err); isConflict {
+	if conflict, isConflict := errors.AsType[*policy.Error](err); isConflict {
 		return conflict.Faults[0].Message, nil
 	}
 	return "", nil // copyVersions skips a policy that can't be bound
@@ -157,7 +158,7 @@ func (m policyMerger) versionOf(tenant string, document []byte) (int64, error) {
 
 // mergeRetention adds the traces of the source's deletions to the cluster's, and keeps the
 // cluster's clock. Its policy must be in place.
-func (m policyMerger) mergeRetention(theirs *consent.Tenant) {
+func (m policyMerger) mergeRetention(theirs *policy.Tenant) {
 	k := m.keeper
 	ours := k.to.tenants()[theirs.Name]
 	merged, hasState := k.from.retention.Tenants[theirs.Number]

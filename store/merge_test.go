@@ -10,10 +10,11 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
+	"github.com/google/go-cmp/cmp"
 )
 
 // tryMerge merges two snapshot streams with a Merger that keeps its files in fs.
@@ -27,7 +28,7 @@ func tryMerge(
 	}
 	defer merger.Close() // a replica ignores this error too
 
-	report, _, err := merger.Merge(ctx, cluster, consent.NewestRules)
+	report, _, err := merger.Merge(ctx, cluster, version.NewestRules)
 	if err != nil {
 		return nil, MergeReport{}, err
 	}
@@ -73,7 +74,7 @@ func TestMergeLetsDeletedIDsExpire(t *testing.T) {
 		},
 		"a withdrawn consent": func(f *retentionFeeder, key Key) {
 			f.give(key)
-			f.write(key, event(consent.Withdrawn, 0, "ads"))
+			f.write(key, eventAt(event.Withdrawn, 0, "ads"))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -103,7 +104,7 @@ func TestMergeRecognizesReplaysOfUnexpiredIDs(t *testing.T) {
 	cluster, source := newRetentionFeeder(t), newRetentionFeeder(t)
 	key := nthKey(1)
 	source.write(key, granted(0, "ads"))
-	source.write(key, event(consent.Withdrawn, 0, "ads"))
+	source.write(key, eventAt(event.Withdrawn, 0, "ads"))
 
 	cluster.stamp = source.stamp + hour
 	cluster.merge(snapshotOf(t, source.store))
@@ -127,11 +128,11 @@ func TestMergeSkipsConsentsOfPurgedTenant(t *testing.T) {
 		f := newRetentionFeeder(t)
 		withdrawn, objector := nthKey(1), nthKey(2)
 		f.giveUntilTomorrow(withdrawn)
-		f.write(objector, event(consent.Objected, 0, "stats"))
+		f.write(objector, eventAt(event.Objected, 0, "stats"))
 		f.mustPutPolicy([]byte(forgettingPolicy+"  more: {bases: [consent]}\n"), "")
 		old := snapshotOf(t, f.store)
 
-		f.write(withdrawn, event(consent.Withdrawn, 0, "ads"))
+		f.write(withdrawn, eventAt(event.Withdrawn, 0, "ads"))
 		f.purge()
 		want := MergeReport{
 			Added: 1, AddedTenants: []string{testTenant}, WithoutConsents: []string{testTenant},
@@ -271,7 +272,7 @@ func TestMergeDespiteRetentionConflict(t *testing.T) {
 		deleting.deleteExpired()
 		other.stamp = deleting.stamp
 		other.mustPutPolicy([]byte(withoutExpiry), "")
-		source.write(nthKey(2), event(consent.Objected, 0, "stats"))
+		source.write(nthKey(2), eventAt(event.Objected, 0, "stats"))
 
 		before := cluster.tenant().Policy.Version
 		cluster.stamp = max(cluster.stamp, source.stamp)
@@ -354,7 +355,7 @@ func TestMergerErrors(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, _, err = merger.Merge(test.ctx, bytes.NewReader(test.cluster), consent.NewestRules)
+		_, _, err = merger.Merge(test.ctx, bytes.NewReader(test.cluster), version.NewestRules)
 		if closeErr := merger.Close(); !errors.Is(err, want) || closeErr != nil {
 			t.Errorf("Merge() = %v, Close() = %v, want %v, nil", err, closeErr, want)
 		}
@@ -367,16 +368,16 @@ func TestMergeSkipsPrunedReplays(t *testing.T) {
 	t.Parallel()
 	f := newRetentionFeeder(t)
 	key, yes := nthKey(1), true
-	sync := consent.Event{Kind: consent.AttributesSet, Attributes: consent.Attributes{
-		BirthDate: &consent.Date{Year: 1970, Month: 1, Day: 1}, AddressFromSale: &yes,
+	sync := event.Event{Kind: event.AttributesSet, Attributes: event.Attributes{
+		BirthDate: &event.Date{Year: 1970, Month: 1, Day: 1}, AddressFromSale: &yes,
 	}}
 	f.write(key, sync)
 	f.write(key, sync)
 	old := snapshotOf(t, f.store)
 	f.write(key, sync)
 	for _, wrong := range history(t, f.store, key) {
-		f.write(key, consent.Event{
-			Kind: consent.Retracted, Retraction: consent.Retraction{Of: wrong.Event.ID()},
+		f.write(key, event.Event{
+			Kind: event.Retracted, Retraction: event.Retraction{Of: wrong.Event.ID()},
 		})
 	}
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/foldrules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/google/go-cmp/cmp"
@@ -22,7 +22,7 @@ import (
 // version.
 func eachOldLog(t *testing.T, test func(*testing.T, *oldLog)) {
 	t.Helper()
-	for rules := range consent.Rules(foldrules.Oldest) {
+	for rules := range version.Rules(version.OldestFold) {
 		t.Run(fmt.Sprint("rules ", rules), func(t *testing.T) {
 			t.Parallel()
 			test(t, loadOldLog(t, rules))
@@ -147,7 +147,7 @@ func writeOldDirectory(t *testing.T, stream []byte) *testcrash.Disk {
 func TestMigrationSurvivesKills(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	disk := writeOldDirectory(t, loadOldLog(t, consent.SecondRules).End.Snapshot)
+	disk := writeOldDirectory(t, loadOldLog(t, version.SecondRules).End.Snapshot)
 
 	var mu sync.Mutex
 	var killed []*testcrash.Disk
@@ -208,7 +208,7 @@ func TestOwnStateSettlesAllPrefixes(t *testing.T) {
 		if err := f.restoreStep(RestoreCommand{Epoch: restoredEpoch + 1, Replace: true}); err != nil {
 			t.Fatal(err)
 		}
-		checkEffects(t, f.write(anna, event(consent.Suppressed, 0)), consent.Applied)
+		checkEffects(t, f.write(anna, eventAt(event.Suppressed, 0)), event.Applied)
 		f.stamp += 2 * restoreTimeout
 		if err := f.restoreStep(RestoreCommand{Replace: true}); err != nil {
 			t.Fatal(err)
@@ -240,7 +240,7 @@ func TestOwnStateSettlesAllPrefixes(t *testing.T) {
 func TestAgreementAfterRestore(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	old := loadOldLog(t, consent.FifthRules)
+	old := loadOldLog(t, version.FifthRules)
 	var migrated bytes.Buffer
 	if err := MigrateStream(Options{}, bytes.NewReader(old.End.Snapshot), &migrated); err != nil {
 		t.Fatal(err)

@@ -3,7 +3,8 @@ package store
 import (
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // TestAllowsNothing writes event sequences in which the last event must not turn DENY into ALLOW.
@@ -11,20 +12,20 @@ func TestAllowsNothing(t *testing.T) {
 	t.Parallel()
 	const post, other = "catalogue/post", "offers/post"
 	yes, no, austria := true, false, "AT"
-	from := func(source string, e consent.Event) KeyedEvent {
+	from := func(source string, e event.Event) KeyedEvent {
 		e.Evidence.Source = source
 		return KeyedEvent{nthKey(1), e}
 	}
-	set := func(a consent.Attributes) consent.Event {
-		return consent.Event{Kind: consent.AttributesSet, Attributes: a}
+	set := func(a event.Attributes) event.Event {
+		return event.Event{Kind: event.AttributesSet, Attributes: a}
 	}
-	of1970 := func(e consent.Event) consent.Event {
+	of1970 := func(e event.Event) event.Event {
 		e.OccurredAt = 1
 		return e.WithPlausibleTime()
 	}
-	customer := from("desk", set(consent.Attributes{Relationship: consent.RelationshipCustomer}))
-	objected, lifted := event(consent.Objected, 0, post), event(consent.ObjectionLifted, 0, post)
-	ownOptOut := event(consent.Objected, firstStamp+4*second, post)
+	customer := from("desk", set(event.Attributes{Relationship: event.RelationshipCustomer}))
+	objected, lifted := eventAt(event.Objected, 0, post), eventAt(event.ObjectionLifted, 0, post)
+	ownOptOut := eventAt(event.Objected, firstStamp+4*second, post)
 	ownOptOut.Evidence.Source = "crm"
 	a, b := nthKey(1), nthKey(2)
 	form := KeyedEvent{b, granted(0, "web")}
@@ -37,24 +38,24 @@ func TestAllowsNothing(t *testing.T) {
 			{customer}, {from("desk", objected)}, {from("crm", of1970(lifted))},
 		}},
 		"taken off the list at an impossible time": {post, a, [][]KeyedEvent{
-			{customer}, {from("desk", event(consent.Suppressed, 0))},
-			{from("crm", of1970(event(consent.Unsuppressed, 0)))},
+			{customer}, {from("desk", eventAt(event.Suppressed, 0))},
+			{from("crm", of1970(eventAt(event.Unsuppressed, 0)))},
 		}},
 		"unrestricted at an impossible time": {post, a, [][]KeyedEvent{
-			{customer}, {from("desk", event(consent.Restricted, 0))},
-			{from("crm", of1970(event(consent.Unrestricted, 0)))},
+			{customer}, {from("desk", eventAt(event.Restricted, 0))},
+			{from("crm", of1970(eventAt(event.Unrestricted, 0)))},
 		}},
 		"lifted again, names in another order": {post, a, [][]KeyedEvent{
-			{customer}, {from("crm", event(consent.ObjectionLifted, 0, post, other))},
-			{from("desk", objected)}, {from("crm", event(consent.ObjectionLifted, 0, other, post))},
+			{customer}, {from("crm", eventAt(event.ObjectionLifted, 0, post, other))},
+			{from("desk", objected)}, {from("crm", eventAt(event.ObjectionLifted, 0, other, post))},
 		}},
 		"lifted again, one of two names": {post, a, [][]KeyedEvent{
-			{customer}, {from("crm", event(consent.ObjectionLifted, 0, post, other))},
+			{customer}, {from("crm", eventAt(event.ObjectionLifted, 0, post, other))},
 			{from("desk", objected)}, {from("crm", lifted)},
 		}},
 		"lifted again, with one more name": {post, a, [][]KeyedEvent{
 			{customer}, {from("crm", lifted)}, {from("desk", objected)},
-			{from("crm", event(consent.ObjectionLifted, 0, other, post))},
+			{from("crm", eventAt(event.ObjectionLifted, 0, other, post))},
 		}},
 		"lifted again, after a retracted no": {post, a, [][]KeyedEvent{
 			{customer}, {from("crm", lifted)}, {from("crm", ownOptOut)},
@@ -63,25 +64,25 @@ func TestAllowsNothing(t *testing.T) {
 		}},
 		"a customer again, after a retracted end": {post, a, [][]KeyedEvent{
 			{from("crm", customer.Event)},
-			{from("crm", set(consent.Attributes{Relationship: consent.RelationshipFormerCustomer}))},
-			{from("desk", set(consent.Attributes{Relationship: consent.RelationshipFormerCustomer}))},
-			{from("desk", set(consent.Attributes{Relationship: consent.RelationshipNone}))},
-			{from("desk", set(consent.Attributes{Relationship: consent.RelationshipFormerCustomer}))},
+			{from("crm", set(event.Attributes{Relationship: event.RelationshipFormerCustomer}))},
+			{from("desk", set(event.Attributes{Relationship: event.RelationshipFormerCustomer}))},
+			{from("desk", set(event.Attributes{Relationship: event.RelationshipNone}))},
+			{from("desk", set(event.Attributes{Relationship: event.RelationshipFormerCustomer}))},
 		}},
 		"no business again": {post, a, [][]KeyedEvent{
-			{from("crm", set(consent.Attributes{
-				Relationship: consent.RelationshipCustomer, Country: &austria, Business: &no,
+			{from("crm", set(event.Attributes{
+				Relationship: event.RelationshipCustomer, Country: &austria, Business: &no,
 			}))},
-			{from("desk", set(consent.Attributes{Business: &yes}))},
-			{from("crm", set(consent.Attributes{Business: &no}))},
+			{from("desk", set(event.Attributes{Business: &yes}))},
+			{from("crm", set(event.Attributes{Business: &no}))},
 		}},
 		"a replayed form, and the end of the link": {"web", b, [][]KeyedEvent{
-			{{a, form.Event}}, linkEvents(0, a, b), {{a, event(consent.Withdrawn, 0, "web")}}, {form},
-			{{b, event(consent.Unlinked, 0)}},
+			{{a, form.Event}}, linkEvents(0, a, b), {{a, eventAt(event.Withdrawn, 0, "web")}}, {form},
+			{{b, eventAt(event.Unlinked, 0)}},
 		}},
 		"a replayed form after the end of the link": {"web", b, [][]KeyedEvent{
-			{{a, form.Event}}, linkEvents(0, a, b), {{a, event(consent.Withdrawn, 0, "web")}},
-			{{b, event(consent.Unlinked, 0)}}, {form},
+			{{a, form.Event}}, linkEvents(0, a, b), {{a, eventAt(event.Withdrawn, 0, "web")}},
+			{{b, eventAt(event.Unlinked, 0)}}, {form},
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -99,7 +100,7 @@ func TestAllowsNothing(t *testing.T) {
 					t.Fatal(r.Err)
 				}
 				p := f.store.Head().Tenants[testTenant].Policy.Permission(tt.permission)
-				d := consent.Decide(p, f.record(tt.of), consent.Question{}, f.stamp+second)
+				d := rules.Decide(p, f.record(tt.of), rules.Question{}, f.stamp+second)
 				if i == len(tt.events)-1 && d.Allowed && !allowed {
 					t.Errorf("Decide() after the last event = %+v, want DENY", d)
 				}
@@ -110,11 +111,11 @@ func TestAllowsNothing(t *testing.T) {
 	t.Run("a child's birth date again, after it was cleared", func(t *testing.T) {
 		f := newFeeder(t, openStore(t, Options{}))
 		f.putRestored(0)
-		child := consent.Date{Year: 2020, Month: 1, Day: 1}
+		child := event.Date{Year: 2020, Month: 1, Day: 1}
 		for _, e := range []KeyedEvent{
-			from("crm", set(consent.Attributes{BirthDate: &child})),
-			from("desk", set(consent.Attributes{BirthDate: &consent.Date{}})),
-			from("crm", set(consent.Attributes{BirthDate: &child})),
+			from("crm", set(event.Attributes{BirthDate: &child})),
+			from("desk", set(event.Attributes{BirthDate: &event.Date{}})),
+			from("crm", set(event.Attributes{BirthDate: &child})),
 		} {
 			f.newest(e.Event)
 		}

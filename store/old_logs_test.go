@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/version"
 )
 
 // oldLog is a random log for testTenant, applied by a release under older rules. Its first half
@@ -42,9 +44,9 @@ type interruptedRefold struct {
 
 // loadOldLog returns the recorded log for a rules version from FirstRules to SeventhRules. The log
 // for SecondRules has more than 300 records.
-func loadOldLog(tb testing.TB, rules consent.Rules) *oldLog {
+func loadOldLog(tb testing.TB, ruleVersion version.Rules) *oldLog {
 	tb.Helper()
-	return loadRecorded[*oldLog](tb, fmt.Sprintf("rules-%d.gob.gz", rules-consent.FirstRules+1))
+	return loadRecorded[*oldLog](tb, fmt.Sprintf("rules-%d.gob.gz", ruleVersion-version.FirstRules+1))
 }
 
 // LoadUpgradedSnapshot returns a snapshot of data written under rules versions 1 to 7 and refolded
@@ -75,13 +77,13 @@ func loadRecorded[T any](tb testing.TB, name string) (value T) {
 func (l *oldLog) answers(tb testing.TB, s *Store, now consent.Time) (all []oldAnswers) {
 	tb.Helper()
 	permissions := s.Head().Tenants[testTenant].Policy.Permissions
-	question := consent.Question{SimilarGoods: true}
+	question := rules.Question{SimilarGoods: true}
 
 	for _, key := range l.Keys {
 		answers := oldAnswers{Events: len(history(tb, s, key))}
 		record := s.Record(key, new(Buffer))
 		for i := range permissions {
-			decision := consent.Decide(&permissions[i], record, question, now)
+			decision := rules.Decide(&permissions[i], record, question, now)
 			answers.Decisions = append(answers.Decisions, decision)
 		}
 		all = append(all, answers)

@@ -3,16 +3,17 @@ package store
 import (
 	"slices"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 )
 
 // hasOldRetention reports whether the current command follows the forget_after rules of 0.6.0. A
 // consent or policy that was rejected under them must stay rejected when its log entry is replayed.
-func (txn *entryTxn) hasOldRetention() bool { return txn.rules < consent.NinthRules }
+func (txn *entryTxn) hasOldRetention() bool { return txn.rules < version.NinthRules }
 
 // writeNew wraps writeEvents for client writes. Under the rules of 0.6.0, it skips consents that
 // may replay an event that retention has deleted, and reports them as Superseded.
-func (r *retentionChanges) writeNew(txn *entryTxn, write *WriteCommand) ([]consent.Effect, error) {
+func (r *retentionChanges) writeNew(txn *entryTxn, write *WriteCommand) ([]event.Effect, error) {
 	if len(r.Tenants) == 0 || !txn.hasOldRetention() {
 		return writeEvents(txn, write)
 	}
@@ -26,9 +27,9 @@ func (r *retentionChanges) writeNew(txn *entryTxn, write *WriteCommand) ([]conse
 	accepted := *write
 	accepted.Events, accepted.Rows = nil, nil
 	var positions []int // the position of each accepted event in the write
-	for i, event := range write.Events {
-		if !isRejected(event) {
-			accepted.Events = append(accepted.Events, event)
+	for i, ev := range write.Events {
+		if !isRejected(ev) {
+			accepted.Events = append(accepted.Events, ev)
 			accepted.Rows = append(accepted.Rows, write.row(i))
 			positions = append(positions, i)
 		}
@@ -38,7 +39,7 @@ func (r *retentionChanges) writeNew(txn *entryTxn, write *WriteCommand) ([]conse
 	if err != nil {
 		return nil, err
 	}
-	effects := slices.Repeat([]consent.Effect{consent.Superseded}, len(write.Events))
+	effects := slices.Repeat([]event.Effect{event.Superseded}, len(write.Events))
 	for i, effect := range written {
 		effects[positions[i]] = effect
 	}

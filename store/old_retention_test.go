@@ -7,10 +7,12 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 )
 
 func byEighthRules(command Command) Command {
-	command.Rules = consent.EighthRules
+	command.Rules = version.EighthRules
 	return command
 }
 
@@ -18,7 +20,7 @@ func byEighthRules(command Command) Command {
 func newFeederWithDeletion(t *testing.T) *retentionFeeder {
 	t.Helper()
 	f := newRetentionFeeder(t)
-	f.writeNew(nthKey(1), event(consent.Refused, 0, "ads"))
+	f.writeNew(nthKey(1), eventAt(event.Refused, 0, "ads"))
 	f.age()
 	f.deleteExpired()
 	return f
@@ -30,15 +32,15 @@ func TestOldRetentionDropsUntimedConsents(t *testing.T) {
 	anna, bert := nthKey(1), nthKey(2)
 
 	number := f.beginImport()
-	write := f.importRows(number, anna, granted(0, "ads"), event(consent.Objected, 0, "stats"))
+	write := f.importRows(number, anna, granted(0, "ads"), eventAt(event.Objected, 0, "stats"))
 	write.Write.Events[1].Key = bert
-	checkEffects(t, f.apply(byEighthRules(write))[0], consent.Superseded, consent.Applied)
+	checkEffects(t, f.apply(byEighthRules(write))[0], event.Superseded, event.Applied)
 
 	rows, err := f.store.ImportedSubjects(testTenant, number, nil, 10)
 	if err != nil || len(rows) != 1 || rows[0].Key != bert || rows[0].Row != 2 {
 		t.Errorf("ImportedSubjects() = %+v, %v, want only row 2", rows, err)
 	}
-	checkEffects(t, f.write(anna, granted(0, "ads")), consent.Applied)
+	checkEffects(t, f.write(anna, granted(0, "ads")), event.Applied)
 	f.checkReplicas()
 }
 

@@ -6,9 +6,12 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrapid"
-
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 )
@@ -114,8 +117,8 @@ func (h *pastHistory) writeAny(imported bool) {
 	h.apply(c)
 	for i := range c.Write.Events {
 		kind := c.Write.Events[i].Event.Kind
-		h.erased = h.erased || kind == consent.Erased
-		if kind == consent.Erased || kind == consent.Retracted && h.erased {
+		h.erased = h.erased || kind == event.Erased
+		if kind == event.Erased || kind == event.Retracted && h.erased {
 			h.removed = h.stamp // a retraction may reinstate an erasure
 		}
 	}
@@ -143,11 +146,11 @@ func (h *pastHistory) check() {
 	h.checks = append(h.checks, c)
 }
 
-func decideAll(t *consent.Tenant, r consent.Record, at consent.Time) map[string]consent.Decision {
+func decideAll(t *policy.Tenant, r rules.Record, at consent.Time) map[string]consent.Decision {
 	answers := map[string]consent.Decision{}
 	for i := range t.Policy.Permissions {
 		p := &t.Policy.Permissions[i]
-		answers[p.Name] = consent.Decide(p, r, consent.Question{SimilarGoods: true}, at)
+		answers[p.Name] = rules.Decide(p, r, rules.Question{SimilarGoods: true}, at)
 	}
 	return answers
 }
@@ -156,7 +159,7 @@ func decideAll(t *consent.Tenant, r consent.Record, at consent.Time) map[string]
 // query fails with ErrPastUnknown.
 func (h *pastHistory) compare(c *rememberedCheck) (known bool) {
 	t, err := h.store.PastTenant(testTenant, c.at)
-	var past consent.PastRecord
+	var past backend.PastRecord
 	if err == nil {
 		past, err = h.store.PastRecord(t, c.key, c.at)
 	}

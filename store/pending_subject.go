@@ -4,14 +4,16 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/store/internal/linkgraph"
 )
 
 // pendingSubject is a subject with the changes of the current entry.
 type pendingSubject struct {
-	before  consent.Record // the published record
-	record  consent.Record // the subject's own record, with the changes
-	links   *linkState     // nil if the subject isn't linked and wasn't before
+	before  rules.Record // the published record
+	record  rules.Record // the subject's own record, with the changes
+	links   *linkState   // nil if the subject isn't linked and wasn't before
 	changes []eventChange
 
 	// Once loaded, history holds the ledger's events in order, followed by the entry's.
@@ -42,7 +44,7 @@ type eventChange struct {
 }
 
 // served returns the record that checks will see once the entry is applied.
-func (s *pendingSubject) served() consent.Record {
+func (s *pendingSubject) served() rules.Record {
 	if s.links != nil {
 		return s.links.served
 	}
@@ -52,13 +54,13 @@ func (s *pendingSubject) served() consent.Record {
 func (s *pendingSubject) changed() bool { return !slices.Equal(s.before, s.served()) }
 
 // refold folds the history again. An unchanged record keeps its revision.
-func (s *pendingSubject) refold(history []consent.Event, foldCtx consent.FoldContext) {
+func (s *pendingSubject) refold(history []event.Event, foldCtx rules.FoldContext) {
 	before := s.record
 	s.summary = nil
 
-	s.record = consent.EmptyRecord(foldCtx)
+	s.record = rules.EmptyRecord(foldCtx)
 	if len(history) > 0 {
-		s.record = consent.FoldHistory(history, foldCtx)
+		s.record = rules.FoldHistory(history, foldCtx)
 	}
 	if s.record.EqualFacts(before) {
 		s.record.SetIndex(before.Index())

@@ -3,13 +3,13 @@ package store
 import (
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 func TestPreviewFindsRedundantWrites(t *testing.T) {
 	t.Parallel()
 	key := nthKey(2)
-	objection := event(consent.Objected, firstStamp, "ads")
+	objection := eventAt(event.Objected, firstStamp, "ads")
 	recordThenReplay := func(f *feeder) Command {
 		f.write(key, objection)
 		return f.command(key, objection)
@@ -23,7 +23,7 @@ func TestPreviewFindsRedundantWrites(t *testing.T) {
 		{"recorded", recordThenReplay, true},
 		{"new", func(f *feeder) Command { return f.command(key, objection) }, false},
 		{"new only to the history", func(f *feeder) Command {
-			f.write(key, event(consent.Objected, firstStamp+1, "ads"))
+			f.write(key, eventAt(event.Objected, firstStamp+1, "ads"))
 			return f.command(key, objection)
 		}, false},
 		{"imported", func(f *feeder) Command {
@@ -71,13 +71,13 @@ func TestOverridesCoverLoadedEvents(t *testing.T) {
 	}
 
 	tenant := to.store.Head().Tenants[testTenant]
-	person, err := to.store.PersonEvents(tenant, nthKey(2), func() func(*consent.Event) bool {
-		return func(*consent.Event) bool { return true }
+	person, err := to.store.PersonEvents(tenant, nthKey(2), func() func(*event.Event) bool {
+		return func(*event.Event) bool { return true }
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	last := person.Overrides.Last(tenant, consent.Objected, tenant.Policy.Permission("ads"))
+	last := person.Overrides.Last(tenant, event.Objected, tenant.Policy.Permission("ads"))
 	if last < consentedAt {
 		t.Errorf("Overrides.Last() = %v, want at least %v", last, consentedAt)
 	}

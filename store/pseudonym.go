@@ -3,16 +3,17 @@ package store
 import (
 	"encoding/binary"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/dchest/siphash"
 )
 
 // Key is a subject's pseudonym: 128 bits of a keyed hash.
-type Key = consent.Pseudonym
+type Key = event.Pseudonym
 
 // Buffer is reusable scratch space for copying a record without allocating. It isn't safe for
 // concurrent use.
-type Buffer = consent.Buffer
+type Buffer = rules.Buffer
 
 // Pseudonymizer derives pseudonyms with the cluster's key. It is safe for concurrent use.
 type Pseudonymizer struct{ k0, k1 uint64 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // A purge deletes a tenant completely. Its first entry removes the tenant and its policies, so all
@@ -42,7 +44,7 @@ func (s *Store) CountRecords(ctx context.Context, tenant TenantRef) (count int, 
 	loop := s.options.Pacer.Loop()
 	memory.Each(func(_ Key, words []uint64) bool {
 		loop.Pace()
-		if consent.Record(words).Tenant() == tenant.Number {
+		if rules.Record(words).Tenant() == tenant.Number {
 			count++
 		}
 		return ctx.Err() == nil
@@ -89,7 +91,7 @@ func (s *Store) FinishPurges(ctx context.Context, commit Committer) error {
 
 		// No records are added to a tenant during its purge, so one pass finds them all.
 		pass := s.newDeletionPass(ctx, st, commit)
-		if err := pass.run(commands, func(consent.Record) bool { return true }); err != nil {
+		if err := pass.run(commands, func(rules.Record) bool { return true }); err != nil {
 			return err
 		}
 
@@ -106,7 +108,7 @@ func (s *Store) FinishPurges(ctx context.Context, commit Committer) error {
 // checkNotPurged returns consent.ErrUnknownTenant if the tenant has been purged since the caller
 // looked it up. Call it after reading a record: a purged record would otherwise look like an
 // unknown id, which the policy may allow.
-func (st *state) checkNotPurged(tenant *consent.Tenant) error {
+func (st *state) checkNotPurged(tenant *policy.Tenant) error {
 	if st.retention.Load().IsPurged(tenant.Number) {
 		return consent.ErrUnknownTenant
 	}
@@ -115,7 +117,7 @@ func (st *state) checkNotPurged(tenant *consent.Tenant) error {
 
 // replaceTenant substitutes the purged tenant in all logged tenant changes. Otherwise, a lagging
 // subscriber would get stuck on a change whose policy document was deleted.
-func (c *changeLog) replaceTenant(purged *consent.Tenant) {
+func (c *changeLog) replaceTenant(purged *policy.Tenant) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 

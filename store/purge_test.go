@@ -6,7 +6,10 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/google/go-cmp/cmp"
 )
@@ -20,7 +23,7 @@ func (f *retentionFeeder) writeOtherTenant() {
 	}})
 
 	number := uint64(f.apply(Command{Import: &ImportCommand{Tenant: name}})[0].Stamp)
-	write := f.importRows(number, nthKey(999), event(consent.Objected, f.stamp, "stats"))
+	write := f.importRows(number, nthKey(999), eventAt(event.Objected, f.stamp, "stats"))
 	write.Write.Tenant = name
 	f.mustApply(write)
 }
@@ -65,7 +68,7 @@ func TestPurgeDeletesAllKeysOfItsTenant(t *testing.T) {
 	}
 
 	// A new tenant with the same name gets the same pseudonyms, but inherits no data.
-	if version := f.mustPutPolicy([]byte(keepingPolicy), consent.ETagNone); version.Version != 1 ||
+	if version := f.mustPutPolicy([]byte(keepingPolicy), backend.ETagNone); version.Version != 1 ||
 		f.tenant().Number != 3 {
 		t.Errorf("new tenant has number %d and policy version %d, want 3 and 1",
 			f.tenant().Number, version.Version)
@@ -122,7 +125,7 @@ func TestPurgeDuringLongErasure(t *testing.T) {
 	for range 20 {
 		f.give(anna)
 	}
-	f.writeNew(anna, event(consent.Erased, 0))
+	f.writeNew(anna, eventAt(event.Erased, 0))
 	if got := f.keyTypesOf(anna); got[0] != prefixDue {
 		t.Fatalf("key types = %q, want a due key for the unfinished erasure", got)
 	}
@@ -143,7 +146,7 @@ func TestPurgeDeletesTheWritesOfItsEntry(t *testing.T) {
 	results := f.apply(
 		f.step(retention.BeginPurge), f.step(retention.PurgeSubjects, anna),
 		f.step(retention.BeginPurge), f.step(retention.Tick),
-		f.command(anna, event(consent.Withdrawn, 0, "new/name")), f.linked(0, anna, bert),
+		f.command(anna, eventAt(event.Withdrawn, 0, "new/name")), f.linked(0, anna, bert),
 		Command{Import: &ImportCommand{Tenant: testTenant}},
 		Command{Policy: &PolicyCommand{
 			Tenant: testTenant, RequestID: f.id(), Document: []byte(forgettingPolicy + "#\n"),
@@ -176,7 +179,7 @@ func TestPurgingTenantRefusesCommands(t *testing.T) {
 	}
 	f.mustApply(late[0])
 
-	objection := f.command(anna, event(consent.Objected, 0, "stats"))
+	objection := f.command(anna, eventAt(event.Objected, 0, "stats"))
 	for i, result := range f.apply(
 		objection, Command{Import: &ImportCommand{Tenant: testTenant}},
 		Command{Policy: &PolicyCommand{
@@ -189,7 +192,7 @@ func TestPurgingTenantRefusesCommands(t *testing.T) {
 	}
 
 	f.finishPurges()
-	checkEffects(t, f.apply(objection)[0], consent.Applied)
+	checkEffects(t, f.apply(objection)[0], event.Applied)
 	f.apply(late...)
 	if f.record(anna) == nil || f.tenant() == nil {
 		t.Error("a replayed purge command deleted the new tenant or its record")
@@ -204,14 +207,14 @@ func TestReadersOfPurgedTenantFail(t *testing.T) {
 	t.Parallel()
 	f := newRetentionFeeder(t)
 	anna := nthKey(1)
-	f.writeNew(anna, event(consent.Objected, 0, "stats"))
+	f.writeNew(anna, eventAt(event.Objected, 0, "stats"))
 	old := f.tenant()
 
 	checkReaders := func(when string) {
 		t.Helper()
 		errs := map[string]error{}
 		_, errs["RecordOf"] = f.store.RecordOf(old, anna, new(Buffer))
-		errs["RecordsOf"] = f.store.RecordsOf(old, []Key{anna}, new(consent.Block))
+		errs["RecordsOf"] = f.store.RecordsOf(old, []Key{anna}, new(rules.Block))
 		_, _, errs["OwnRecord"] = f.store.OwnRecord(old, anna)
 		_, errs["PastRecord"] = f.store.PastRecord(old, anna, f.stamp)
 		for reader, err := range errs {
@@ -294,7 +297,7 @@ func TestRestoreOfBackupFromPurge(t *testing.T) {
 		backup := snapshotOf(t, f.store)
 		f.finishPurges()
 
-		objection := event(consent.Objected, 0, "stats")
+		objection := eventAt(event.Objected, 0, "stats")
 		if when == "before" {
 			f.writeNew(bert, objection)
 		}
@@ -345,10 +348,10 @@ func TestRestoreBringsPurgedTenantBack(t *testing.T) {
 	t.Parallel()
 	f := newRetentionFeeder(t)
 	anna, bert := nthKey(1), nthKey(2)
-	f.writeNew(anna, event(consent.Objected, 0, "stats"))
+	f.writeNew(anna, eventAt(event.Objected, 0, "stats"))
 	backup := snapshotOf(t, f.store)
 	f.purge()
-	f.writeNew(bert, event(consent.Objected, 0, "stats"))
+	f.writeNew(bert, eventAt(event.Objected, 0, "stats"))
 
 	f.beginRestore(backup, true)
 	f.finishRestore()

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -27,21 +28,21 @@ func newReassignment(t *testing.T) reassignment {
 	f.mustPutPolicy([]byte(newOwnerPolicy), "")
 
 	h := reassignment{f, nthKey(1), nthKey(2)}
-	h.say(contractSince(firstStamp-100*hour), event(consent.Objected, firstStamp-99*hour, "games"))
+	h.say(contractSince(firstStamp-100*hour), eventAt(event.Objected, firstStamp-99*hour, "games"))
 	return h
 }
 
-func contractSince(at consent.Time) consent.Event {
-	return factsFrom("shop", at, consent.Attributes{ContractActive: new(true)})
+func contractSince(at consent.Time) event.Event {
+	return factsFrom("shop", at, event.Attributes{ContractActive: new(true)})
 }
 
 // say writes each event for the phone number in a separate entry. A Linked event links the number
 // to the customer id.
-func (h reassignment) say(events ...consent.Event) {
+func (h reassignment) say(events ...event.Event) {
 	h.tb.Helper()
 	for _, e := range events {
 		c := h.command(h.number, e)
-		if e.Kind == consent.Linked {
+		if e.Kind == event.Linked {
 			c.Write.Events = linkEvents(e.OccurredAt, h.number, h.customer)
 		}
 		h.mustApply(c)
@@ -69,9 +70,9 @@ func (h reassignment) check(wantGames, wantBills bool) {
 
 func TestWhatStaysWithReassignedID(t *testing.T) {
 	t.Parallel()
-	link, unlink := event(consent.Linked, 0), event(consent.Unlinked, 0)
-	invalidate := event(consent.Invalidated, 0)
-	at := func(e consent.Event, at consent.Time) consent.Event {
+	link, unlink := eventAt(event.Linked, 0), eventAt(event.Unlinked, 0)
+	invalidate := eventAt(event.Invalidated, 0)
+	at := func(e event.Event, at consent.Time) event.Event {
 		e.OccurredAt = at
 		return e
 	}
@@ -80,7 +81,7 @@ func TestWhatStaysWithReassignedID(t *testing.T) {
 	const dayEnd = dayStart + 24*hour - 1
 	oldLink := at(link, dayStart-hour)
 
-	type events = []consent.Event
+	type events = []event.Event
 	for name, tt := range map[string]struct {
 		events       events
 		games, bills bool
@@ -136,21 +137,21 @@ func TestWhatStaysWithReassignedID(t *testing.T) {
 func TestRestoreKeepsReassignment(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	type events = []consent.Event
+	type events = []event.Event
 	for name, pair := range map[string]events{
-		"without a time": {event(consent.Invalidated, 0), event(consent.Unlinked, 0)},
+		"without a time": {eventAt(event.Invalidated, 0), eventAt(event.Unlinked, 0)},
 		"at one instant": {
-			event(consent.Invalidated, firstStamp-hour), event(consent.Unlinked, firstStamp-hour),
+			eventAt(event.Invalidated, firstStamp-hour), eventAt(event.Unlinked, firstStamp-hour),
 		},
 		"with a date": {
-			event(consent.Invalidated, firstStamp-hour), event(consent.Unlinked, firstStamp-25*hour),
+			eventAt(event.Invalidated, firstStamp-hour), eventAt(event.Unlinked, firstStamp-25*hour),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for inBackup := range pair {
 				h := newReassignment(t)
-				h.say(event(consent.Linked, firstStamp-98*hour))
+				h.say(eventAt(event.Linked, firstStamp-98*hour))
 				h.say(pair[:inBackup]...)
 				backup := snapshotOf(t, h.store)
 				h.say(pair[inBackup:]...)
@@ -169,15 +170,15 @@ func TestRestoreKeepsReassignment(t *testing.T) {
 func TestRestoreKeepsEventsAfterInvalidation(t *testing.T) {
 	t.Parallel()
 	h := newReassignment(t)
-	h.say(event(consent.Linked, 0), event(consent.Invalidated, 0), granted(0, "polls"))
+	h.say(eventAt(event.Linked, 0), eventAt(event.Invalidated, 0), granted(0, "polls"))
 	backup := snapshotOf(t, h.store)
-	h.say(event(consent.Unlinked, 0))
+	h.say(eventAt(event.Unlinked, 0))
 	h.replace(t, 1001, backup)
 
 	if !h.allows(h.number, "polls") {
 		t.Error("allows(polls) after the restore = false, want true")
 	}
-	h.say(event(consent.Unlinked, 0))
+	h.say(eventAt(event.Unlinked, 0))
 	h.check(false, false)
 }
 
@@ -188,11 +189,11 @@ func TestLateUnlinkAmongReplayedInvalidations(t *testing.T) {
 	const first = firstStamp - 50*hour
 
 	h := newReassignment(t)
-	h.say(event(consent.Linked, first-hour))
+	h.say(eventAt(event.Linked, first-hour))
 	for n := range consent.Time(5) {
-		h.say(event(consent.Invalidated, first+n*hour))
+		h.say(eventAt(event.Invalidated, first+n*hour))
 	}
-	h.say(event(consent.Unlinked, first+2*hour+minute))
+	h.say(eventAt(event.Unlinked, first+2*hour+minute))
 	h.check(true, false)
 }
 
@@ -201,11 +202,11 @@ func TestLateUnlinkAmongReplayedInvalidations(t *testing.T) {
 func TestLastIDKeepsOptOuts(t *testing.T) {
 	t.Parallel()
 	const reassignedAt = firstStamp - 10*hour
-	left := event(consent.Unlinked, firstStamp-100*hour)
+	left := eventAt(event.Unlinked, firstStamp-100*hour)
 
 	h := newReassignment(t)
-	h.say(event(consent.Linked, firstStamp-101*hour))
-	h.say(event(consent.Invalidated, reassignedAt), event(consent.Unlinked, reassignedAt+minute))
+	h.say(eventAt(event.Linked, firstStamp-101*hour))
+	h.say(eventAt(event.Invalidated, reassignedAt), eventAt(event.Unlinked, reassignedAt+minute))
 	h.check(true, false)
 	backup := snapshotOf(t, h.store)
 
@@ -226,19 +227,19 @@ func TestLastIDKeepsOptOuts(t *testing.T) {
 func TestReassignmentIgnoresRetractedInvalidation(t *testing.T) {
 	t.Parallel()
 	const at = firstStamp - 10*hour
-	mistake := event(consent.Invalidated, at+2*second)
+	mistake := eventAt(event.Invalidated, at+2*second)
 	next := nthKey(3)
 
 	h := newReassignment(t)
-	h.say(event(consent.Linked, firstStamp-101*hour), event(consent.Invalidated, at), mistake)
-	h.mustApply(h.command(h.customer, event(consent.Unlinked, firstStamp-100*hour)))
+	h.say(eventAt(event.Linked, firstStamp-101*hour), eventAt(event.Invalidated, at), mistake)
+	h.mustApply(h.command(h.customer, eventAt(event.Unlinked, firstStamp-100*hour)))
 	link := h.command(next)
 	link.Write.Events = linkEvents(at+second, h.number, next)
 	h.mustApply(link)
-	h.say(event(consent.Unlinked, at+minute), retractionOf(0, mistake))
+	h.say(eventAt(event.Unlinked, at+minute), retractionOf(0, mistake))
 	h.check(false, false)
 
-	h.mustApply(h.command(next, event(consent.Unlinked, 0)))
+	h.mustApply(h.command(next, eventAt(event.Unlinked, 0)))
 	h.check(false, false)
 }
 
@@ -249,10 +250,10 @@ func TestLinkAtEndOfReplayedInvalidations(t *testing.T) {
 	const first = firstStamp - 50*hour
 
 	h := newReassignment(t)
-	h.say(event(consent.Linked, first-hour))
+	h.say(eventAt(event.Linked, first-hour))
 	for n := range consent.Time(3) {
-		h.say(event(consent.Invalidated, first+n*minute))
+		h.say(eventAt(event.Invalidated, first+n*minute))
 	}
-	h.say(event(consent.Linked, first+2*minute), granted(first-2*hour, "polls"))
+	h.say(eventAt(event.Linked, first+2*minute), granted(first-2*hour, "polls"))
 	h.check(false, true)
 }

@@ -2,23 +2,24 @@ package store
 
 import (
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/foldrules"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/rules/version"
 )
 
 // A record is computed ("folded") from its events under versioned rules. Records with older rules
 // are recomputed ("refolded") when a state is opened: see migrate.go.
 
 // RefoldCommand refolds the histories of subjects whose records have older rules: see
-// consent.Record.NeedsRefold. It occurs only in the logs of earlier releases.
+// rules.Record.NeedsRefold. It occurs only in the logs of earlier releases.
 type RefoldCommand struct {
 	Subjects []Key
 }
 
 // rulesOf returns the rules version to use for computing a subject's record in the current command.
-func (txn *entryTxn) rulesOf(subject *pendingSubject) consent.Rules {
+func (txn *entryTxn) rulesOf(subject *pendingSubject) version.Rules {
 	// Clamp the command's rules version to those under which this release can build records.
-	ofCommand := max(foldrules.Oldest, min(txn.rules, foldrules.Newest))
+	ofCommand := max(version.OldestFold, min(txn.rules, version.NewestFold))
 
 	// Never downgrade a record's rules version.
 	return max(ofCommand, subject.record.FoldedBy())
@@ -36,7 +37,7 @@ func applyRefold(txn *entryTxn, command *RefoldCommand) Result {
 
 // refoldOlder refolds a subject's history if its record has older rules, and reports whether it
 // did.
-func refoldOlder(txn *entryTxn, key Key, tenants map[uint32]*consent.Tenant) bool {
+func refoldOlder(txn *entryTxn, key Key, tenants map[uint32]*policy.Tenant) bool {
 	// The tenant lookup fails if the subject has no record.
 	subject := txn.subject(key)
 	tenant, hasTenant := tenants[subject.record.Tenant()]
@@ -61,7 +62,7 @@ func refoldOlder(txn *entryTxn, key Key, tenants map[uint32]*consent.Tenant) boo
 // refoldLong streams a long history through the fold to save memory, and reports whether it did. If
 // not, the caller must load and fold the whole history.
 func refoldLong(
-	txn *entryTxn, key Key, subject *pendingSubject, foldCtx consent.FoldContext,
+	txn *entryTxn, key Key, subject *pendingSubject, foldCtx rules.FoldContext,
 ) bool {
 	// Don't stream a history that is already loaded, which would save nothing, or one with hashes
 	// of erased evidence, which change how earlier events are folded.
@@ -91,7 +92,7 @@ func refoldLong(
 // because one call scans a limited number of records.
 func (s *Store) SubjectsToRefold(after *Key, limit int) (subjects []Key, next *Key, err error) {
 	err = s.withState(func(st *state) error {
-		subjects, next, err = subjectsToRefold(st.ledger.db, consent.NewestRules, after, limit)
+		subjects, next, err = subjectsToRefold(st.ledger.db, version.NewestRules, after, limit)
 		return err
 	})
 	return subjects, next, err
@@ -99,10 +100,10 @@ func (s *Store) SubjectsToRefold(after *Key, limit int) (subjects []Key, next *K
 
 // subjectsToRefold is like SubjectsToRefold, for records that are older than the given rules.
 func subjectsToRefold(
-	from pebble.Reader, rules consent.Rules, after *Key, limit int,
+	from pebble.Reader, ruleVersion version.Rules, after *Key, limit int,
 ) (subjects []Key, next *Key, err error) {
-	next, err = scanRecords(from, after, func(key Key, record consent.Record) (more bool) {
-		if record.NeedsRefold(rules) {
+	next, err = scanRecords(from, after, func(key Key, record rules.Record) (more bool) {
+		if record.NeedsRefold(ruleVersion) {
 			subjects = append(subjects, key)
 		}
 		return len(subjects) < limit

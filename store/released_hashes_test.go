@@ -8,8 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/foldrules"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/randomlog"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrace"
@@ -22,9 +21,9 @@ var releasedHashes = flag.String("released-hashes", "testdata/released",
 
 // eachRecording runs test with the named golden hash file of each released rules version that is
 // still supported.
-func eachRecording(t *testing.T, name string, test func(*testing.T, consent.Rules, string)) {
+func eachRecording(t *testing.T, name string, test func(*testing.T, version.Rules, string)) {
 	t.Helper()
-	for rules := consent.Rules(foldrules.Oldest); rules <= consent.OldestRules; rules++ {
+	for rules := version.Rules(version.OldestFold); rules <= version.OldestRules; rules++ {
 		file := fmt.Sprintf("hashes-%d-%s.txt", rules+1, name)
 		t.Run(file, func(t *testing.T) {
 			t.Parallel()
@@ -44,7 +43,7 @@ func TestSameStateAsRelease(t *testing.T) {
 	starts := map[string][]byte{"empty": nil, "upgraded": store.LoadUpgradedSnapshot(t)}
 
 	for name, snapshot := range starts {
-		eachRecording(t, name, func(t *testing.T, rules consent.Rules, hashes string) {
+		eachRecording(t, name, func(t *testing.T, rules version.Rules, hashes string) {
 			t.Helper()
 			hashesBySeed := strings.Split(hashes, "\n\n")
 			if !testlong.Full() {
@@ -70,7 +69,7 @@ func TestSameStoriesAsRelease(t *testing.T) {
 	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
-	eachRecording(t, "stories", func(t *testing.T, rules consent.Rules, want string) {
+	eachRecording(t, "stories", func(t *testing.T, rules version.Rules, want string) {
 		t.Helper()
 		got, err := randomlog.StoryHashes(rules)
 		if err != nil {

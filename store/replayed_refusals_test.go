@@ -4,21 +4,21 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 func TestNightlyRefusalOfGuardian(t *testing.T) {
 	t.Parallel()
 	ben, other := nthKey(1), nthKey(2)
-	refusal := factsFrom("crm", 0, consent.Attributes{
+	refusal := factsFrom("crm", 0, event.Attributes{
 		GuardianAuthorised: new(false), Country: new("DE"),
 	})
-	authorisation := factsFrom("desk", 0, consent.Attributes{GuardianAuthorised: new(true)})
+	authorisation := factsFrom("desk", 0, event.Attributes{GuardianAuthorised: new(true)})
 
 	// Ben comes of age five days after firstStamp.
-	birthDate := consent.Date{Year: 2009, Month: 1, Day: 20}
-	born := factsFrom("desk", 0, consent.Attributes{BirthDate: &birthDate})
-	link := consent.Event{Kind: consent.Linked, Linked: []Key{ben, other}}
+	birthDate := event.Date{Year: 2009, Month: 1, Day: 20}
+	born := factsFrom("desk", 0, event.Attributes{BirthDate: &birthDate})
+	link := event.Event{Kind: event.Linked, Linked: []Key{ben, other}}
 	slices.SortFunc(link.Linked, compareKeys)
 
 	for name, c := range map[string]struct {
@@ -46,7 +46,7 @@ func TestNightlyRefusalOfGuardian(t *testing.T) {
 			}
 
 			events := f.foldedEvents(ben)
-			isOther := func(e consent.Event) bool { return e.Attributes.GuardianAuthorised == nil }
+			isOther := func(e event.Event) bool { return e.Attributes.GuardianAuthorised == nil }
 			if got := len(slices.DeleteFunc(slices.Clone(events), isOther)); got != c.refusals {
 				t.Errorf("the history has %d refusals, want %d", got, c.refusals)
 			}

@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // Attributes, links and privacy signal opt-outs are stored as sent, even if they are replays. Each
@@ -20,7 +22,7 @@ type replayPruner struct {
 }
 
 // prune removes the earlier replay, if there is one.
-func (p *replayPruner) prune(foldCtx consent.FoldContext) {
+func (p *replayPruner) prune(foldCtx rules.FoldContext) {
 	switch isRenewal := p.added.event.IsDenial() && p.added.event.Replaces != 0; {
 	case isRenewal:
 		p.replaceRenewedOptOut()
@@ -58,8 +60,8 @@ func (p *replayPruner) replaceRenewedOptOut() {
 	// Keep the previous copy if another event, such as a retraction, may depend on it. Search from
 	// the time of the still earlier opt-out that it repeated.
 	isInterrupted := false
-	interrupts := func(kind consent.EventKind) bool {
-		isRoutine := kind == consent.Linked || kind == consent.Used || kind == consent.AttributesSet
+	interrupts := func(kind event.Kind) bool {
+		isRoutine := kind == event.Linked || kind == event.Used || kind == event.AttributesSet
 		return !isRoutine && !kind.IsDenial()
 	}
 	txn.eachEventAfterChanges(key, previous.event.Replaces, interrupts, func(*storedEvent) bool {
@@ -79,7 +81,7 @@ func (p *replayPruner) mayReplaceReplay() bool {
 	// A new subject has no earlier copy in the ledger, so its history isn't searched.
 	isNewSubject := len(s.before) == 0
 
-	// Don't prune for commands from before foldrules.Oldest. Those versions kept every replay,
+	// Don't prune for commands from before version.OldestFold. Those versions kept every replay,
 	// so a retraction later in the log may refer to any of them.
 	if p.txn.isOutdated() {
 		return false
@@ -87,14 +89,14 @@ func (p *replayPruner) mayReplaceReplay() bool {
 
 	// An event that is older than the record's newest event replaces an earlier copy only if it is
 	// a link, not if it sets attributes.
-	hasLateAttributes := added.at < s.record.Newest() && added.event.Kind != consent.Linked
+	hasLateAttributes := added.at < s.record.Newest() && added.event.Kind != event.Linked
 
 	return added.event.CanBeReplaced() && !isNewSubject && !hasLateAttributes
 }
 
 // replaceReplay removes the previous replay of the added link or attributes, but keeps the
 // original. This stops nightly syncs and per-login links from growing the history.
-func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
+func (p *replayPruner) replaceReplay(foldCtx rules.FoldContext) {
 	txn, key, s, added := p.txn, p.key, p.subject, &p.added
 
 	// Skip very long histories, which are too slow to search. If the history is loaded, s.run.read
@@ -130,7 +132,7 @@ func (p *replayPruner) replaceReplay(foldCtx consent.FoldContext) {
 
 		// Record which link was replaced, so that it applies again if the new link is retracted:
 		// see consent/fold_links.go.
-		if added.event.Kind == consent.Linked {
+		if added.event.Kind == event.Linked {
 			added.event.Replaces = previous.at
 		}
 
@@ -149,9 +151,9 @@ func sinceLastUnlink(history []storedEvent, added *storedEvent) []storedEvent {
 	var unlinkedAt consent.Time
 	for i := range history {
 		switch h := &history[i]; {
-		case h.event.Kind == consent.Retracted:
+		case h.event.Kind == event.Retracted:
 			return history
-		case h.event.Kind == consent.Unlinked && h.at < added.at:
+		case h.event.Kind == event.Unlinked && h.at < added.at:
 			unlinkedAt = max(unlinkedAt, h.at)
 		}
 	}
@@ -161,7 +163,7 @@ func sinceLastUnlink(history []storedEvent, added *storedEvent) []storedEvent {
 // isNeededRefusal reports whether history[index] is a guardian's refusal that must be kept because
 // its timestamp matters, although it repeats history[before].
 func (p *replayPruner) isNeededRefusal(
-	history []storedEvent, before, index int, foldCtx consent.FoldContext,
+	history []storedEvent, before, index int, foldCtx rules.FoldContext,
 ) bool {
 	txn, s := p.txn, p.subject
 	refusal := history[index]
@@ -171,9 +173,9 @@ func (p *replayPruner) isNeededRefusal(
 
 	// Keep the refusal if removing it would change the record. For example, the record may store
 	// the time of the last refusal before the child came of age.
-	with := consent.FoldHistory(txn.plainEvents(history), foldCtx)
+	with := rules.FoldHistory(txn.plainEvents(history), foldCtx)
 	others := slices.Delete(slices.Clone(history), index, index+1)
-	if !with.EqualFacts(consent.FoldHistory(txn.plainEvents(others), foldCtx)) {
+	if !with.EqualFacts(rules.FoldHistory(txn.plainEvents(others), foldCtx)) {
 		return true
 	}
 
@@ -186,7 +188,7 @@ func (p *replayPruner) isNeededRefusal(
 		return isAuthorization && isBetweenReplays
 	}
 	return s.links != nil && slices.ContainsFunc(s.links.others, func(l link) bool {
-		attributes := txn.historyOf(l.Key, txn.subject(l.Key), consent.AttributesSet)
+		attributes := txn.historyOf(l.Key, txn.subject(l.Key), event.AttributesSet)
 		return slices.ContainsFunc(attributes, isEnded)
 	})
 }

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testrapid"
-
 	"pgregory.net/rapid"
 )
 
@@ -58,20 +58,20 @@ func TestNightlyReplay(t *testing.T) {
 
 func (f *feeder) replayOne(rt *rapid.T, key Key) {
 	yes := true
-	f.apply(f.command(key, granted(0, "news/email", "stock/email"), consent.Event{
-		Kind: consent.AttributesSet, Evidence: consent.Evidence{Source: "shop"},
-		Attributes: consent.Attributes{Relationship: consent.RelationshipCustomer, AddressFromSale: &yes,
+	f.apply(f.command(key, granted(0, "news/email", "stock/email"), event.Event{
+		Kind: event.AttributesSet, Evidence: event.Evidence{Source: "shop"},
+		Attributes: event.Attributes{Relationship: event.RelationshipCustomer, AddressFromSale: &yes,
 			OptOutNoticeGiven: &yes},
 	}))
-	var sent []consent.Event
+	var sent []event.Event
 	for range rapid.IntRange(1, 8).Draw(rt, "events") {
 		e := drawAnyFact(rt)
 		if len(sent) > 0 && rapid.Bool().Draw(rt, "says the opposite") {
 			first := rapid.SampledFrom(sent).Draw(rt, "of")
 			if kinds := opposites[first.Kind]; len(kinds) > 0 {
-				e = consent.Event{Kind: rapid.SampledFrom(kinds).Draw(rt, "no"), Scope: first.Scope}
+				e = event.Event{Kind: rapid.SampledFrom(kinds).Draw(rt, "no"), Scope: first.Scope}
 			}
-			if e.Kind == consent.AttributesSet {
+			if e.Kind == event.AttributesSet {
 				e.Attributes = drawAttributes(rt)
 			}
 		}
@@ -81,7 +81,7 @@ func (f *feeder) replayOne(rt *rapid.T, key Key) {
 		}
 		if rapid.IntRange(0, 9).Draw(rt, "retracts") == 0 {
 			known := history(f.tb, f.store, key)
-			if of := known[rapid.IntRange(0, len(known)-1).Draw(rt, "retracted")]; of.Event.Kind != consent.Erased {
+			if of := known[rapid.IntRange(0, len(known)-1).Draw(rt, "retracted")]; of.Event.Kind != event.Erased {
 				e = retractionOf(0, of.Event)
 			}
 		}
@@ -94,7 +94,7 @@ func (f *feeder) replayOne(rt *rapid.T, key Key) {
 	}
 	i := rapid.IntRange(0, len(sent)-1).Draw(rt, "replayed")
 	again := sent[i]
-	if again.Kind == consent.Retracted || slices.ContainsFunc(sent[i+1:], func(e consent.Event) bool {
+	if again.Kind == event.Retracted || slices.ContainsFunc(sent[i+1:], func(e event.Event) bool {
 		return e.Evidence.Source == again.Evidence.Source && saysElse(&e, &again)
 	}) {
 		return
@@ -102,7 +102,7 @@ func (f *feeder) replayOne(rt *rapid.T, key Key) {
 	before := f.record(key)
 	now := f.stamp + second + consent.Time(rapid.IntRange(0, 400).Draw(rt, "days later"))*24*hour
 	tenant := f.store.Head().Tenants[testTenant]
-	decide := func(e consent.Event) map[string]consent.Decision {
+	decide := func(e event.Event) map[string]consent.Decision {
 		r, err := f.store.Preview(*f.command(key, e).Write, f.stamp+1)
 		if err != nil || r.Err != nil {
 			rt.Fatalf("Preview() = %v, result error %v, want no errors", err, r.Err)
@@ -126,7 +126,7 @@ func (f *feeder) replayOne(rt *rapid.T, key Key) {
 }
 
 // short formats events compactly, omitting zero-valued fields.
-func short(events ...consent.Event) (text string) {
+func short(events ...event.Event) (text string) {
 	empty := regexp.MustCompile(`"\w+":(0|""|null|false|\{\}|"[0 ]+"|\[[0,]+\]),?`)
 	for i := range events {
 		encoded, _ := json.Marshal(&events[i]) // can't fail for plain fields
@@ -139,17 +139,17 @@ func short(events ...consent.Event) (text string) {
 }
 
 // opposites maps an event kind to the kinds that reverse it or that it reverses.
-var opposites = map[consent.EventKind][]consent.EventKind{
-	consent.ObjectionLifted: {consent.Objected, consent.Withdrawn, consent.Refused},
-	consent.GroundsRecorded: {consent.Objected, consent.Withdrawn, consent.Refused},
-	consent.Unsuppressed:    {consent.Suppressed, consent.Erased},
-	consent.Deliverable:     {consent.Undeliverable},
-	consent.Unrestricted:    {consent.Restricted},
-	consent.AttributesSet:   {consent.AttributesSet, consent.Erased},
+var opposites = map[event.Kind][]event.Kind{
+	event.ObjectionLifted: {event.Objected, event.Withdrawn, event.Refused},
+	event.GroundsRecorded: {event.Objected, event.Withdrawn, event.Refused},
+	event.Unsuppressed:    {event.Suppressed, event.Erased},
+	event.Deliverable:     {event.Undeliverable},
+	event.Unrestricted:    {event.Restricted},
+	event.AttributesSet:   {event.AttributesSet, event.Erased},
 }
 
 // saysElse reports whether a later event contradicts an earlier event from the same source.
-func saysElse(later, first *consent.Event) bool {
+func saysElse(later, first *event.Event) bool {
 	a, b := later.Scope.Permissions, first.Scope.Permissions
 	return slices.Contains(opposites[first.Kind], later.Kind) &&
 		(len(a) == 0 || len(b) == 0 || slices.Equal(a, b))

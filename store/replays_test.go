@@ -6,18 +6,19 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
-func factsFrom(source string, at consent.Time, a consent.Attributes) consent.Event {
-	e := event(consent.AttributesSet, at)
+func factsFrom(source string, at consent.Time, a event.Attributes) event.Event {
+	e := eventAt(event.AttributesSet, at)
 	e.Evidence.Source = source
 	e.Attributes = a
 	return e
 }
 
 // attributes returns the attributes stored in key's record.
-func (f *feeder) attributes(key Key) consent.Attributes {
+func (f *feeder) attributes(key Key) event.Attributes {
 	return f.record(key).Expand(f.store.Head().Tenants[testTenant].Names).Attributes
 }
 
@@ -25,11 +26,11 @@ func TestNightlySyncDoesNotGrowHistory(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	anna := nthKey(1)
-	synced := []consent.Event{
-		factsFrom("crm", 0, consent.Attributes{ContractActive: new(true), Country: new("DE")}),
-		factsFrom("shop", 0, consent.Attributes{AddressFromSale: new(true), Country: new("PL")}),
+	synced := []event.Event{
+		factsFrom("crm", 0, event.Attributes{ContractActive: new(true), Country: new("DE")}),
+		factsFrom("shop", 0, event.Attributes{AddressFromSale: new(true), Country: new("PL")}),
 		granted(0, "news/email"),
-		event(consent.Deliverable, 0, "news/email"),
+		eventAt(event.Deliverable, 0, "news/email"),
 	}
 
 	for _, isImport := range []bool{false, true} {
@@ -50,7 +51,7 @@ func TestNightlySyncDoesNotGrowHistory(t *testing.T) {
 					f.mustApply(c)
 				}
 				lengths = append(lengths, len(history(t, f.store, anna))-night)
-				f.mustApply(f.command(anna, event(consent.Used, 0, "news/email")))
+				f.mustApply(f.command(anna, eventAt(event.Used, 0, "news/email")))
 			}
 
 			if slices.Max(lengths) > lengths[2] {
@@ -69,23 +70,23 @@ func TestNightlySyncDoesNotGrowHistory(t *testing.T) {
 
 func TestAssumedSaleDay(t *testing.T) {
 	t.Parallel()
-	firstDay := consent.Date{Year: 2027, Month: 1, Day: 15} // the date of firstStamp
-	longAgo := consent.Date{Year: 2016, Month: 5, Day: 1}
+	firstDay := event.Date{Year: 2027, Month: 1, Day: 15} // the date of firstStamp
+	longAgo := event.Date{Year: 2016, Month: 5, Day: 1}
 
-	stated := factsFrom("shop", 0, consent.Attributes{LastSale: &longAgo})
-	assumed := factsFrom("crm", 0, consent.Attributes{AddressFromSale: new(true)})
+	stated := factsFrom("shop", 0, event.Attributes{LastSale: &longAgo})
+	assumed := factsFrom("crm", 0, event.Attributes{AddressFromSale: new(true)})
 	assumed.SaleDayAssumed = true
 	elsewhere := assumed
 	elsewhere.Evidence.Source = "desk"
 
 	for name, c := range map[string]struct {
-		daily []consent.Event
-		want  consent.Date
+		daily []event.Event
+		want  event.Date
 	}{
-		"alone":               {[]consent.Event{assumed}, firstDay},
-		"replayed":            {[]consent.Event{assumed, assumed, assumed, elsewhere}, firstDay},
-		"after a stated day":  {[]consent.Event{stated, assumed}, longAgo},
-		"before a stated day": {[]consent.Event{assumed, stated, assumed}, longAgo},
+		"alone":               {[]event.Event{assumed}, firstDay},
+		"replayed":            {[]event.Event{assumed, assumed, assumed, elsewhere}, firstDay},
+		"after a stated day":  {[]event.Event{stated, assumed}, longAgo},
+		"before a stated day": {[]event.Event{assumed, stated, assumed}, longAgo},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -110,9 +111,9 @@ func TestReplacedAttributesLeaveNoTrace(t *testing.T) {
 	f.mustPutPolicy([]byte(newOwnerPolicy), "")
 	key := nthKey(1)
 
-	nightly := factsFrom("crm", 0, consent.Attributes{Relationship: consent.RelationshipNone})
-	country := factsFrom("shop", 0, consent.Attributes{Country: new("DE")})
-	for _, e := range []consent.Event{nightly, nightly, country, nightly} {
+	nightly := factsFrom("crm", 0, event.Attributes{Relationship: event.RelationshipNone})
+	country := factsFrom("shop", 0, event.Attributes{Country: new("DE")})
+	for _, e := range []event.Event{nightly, nightly, country, nightly} {
 		f.mustApply(f.command(key, e))
 	}
 

@@ -10,10 +10,11 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/foldrules"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrapid"
-
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 )
@@ -27,7 +28,7 @@ func TestReplicasAgreeOnReplays(t *testing.T) {
 	testrapid.Check(t, func(rt *rapid.T) {
 		c := newReplicaSet(t, rt)
 		for range 20 {
-			c.step(consent.NewestRules)
+			c.step(version.NewestRules)
 		}
 		c.compareStates()
 	})
@@ -37,18 +38,18 @@ func TestReplicasAgreeOnReplays(t *testing.T) {
 // and new rules versions.
 func TestReplicasAgreeDuringUpgrade(t *testing.T) {
 	testlong.Skip(t)
-	if consent.NewestRules == foldrules.Oldest {
+	if version.NewestRules == version.OldestFold {
 		t.Skip("the rules version is unchanged since the last release")
 	}
 	t.Parallel()
 	testrapid.Check(t, func(rt *rapid.T) {
 		c := newReplicaSet(t, rt)
 		for range 8 {
-			c.step(foldrules.Oldest)
+			c.step(version.OldestFold)
 		}
 
 		for range 8 {
-			c.step(oneOf(c.dice, foldrules.Oldest, consent.NewestRules))
+			c.step(oneOf(c.dice, version.OldestFold, version.NewestRules))
 
 			id := oneOf(c.dice, oneOf(c.dice, c.people...).ids...)
 			c.apply(Command{Refold: &RefoldCommand{Subjects: []Key{id}}})
@@ -64,7 +65,7 @@ func TestSummaryIsEnoughForReplays(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
 	f.mustPutPolicy([]byte(restoredPolicies[0]), "")
-	in := consent.FoldContext{Names: f.store.Head().Tenants[testTenant].Names, Index: 1}
+	in := rules.FoldContext{Names: f.store.Head().Tenants[testTenant].Names, Index: 1}
 
 	testrapid.Check(t, func(rt *rapid.T) {
 		d := drawDice(rt)
@@ -78,27 +79,27 @@ func TestSummaryIsEnoughForReplays(t *testing.T) {
 
 // compareFolds folds a person's events from a summary and from the full history, and returns an
 // error if the results differ. It stops at the first erasure.
-func compareFolds(p *syncedPerson, in consent.FoldContext) error {
-	var events []consent.Event
-	eventsAt := func(at consent.Time) []consent.Event {
-		isOther := func(e consent.Event) bool { return e.OccurredAt != at }
+func compareFolds(p *syncedPerson, in rules.FoldContext) error {
+	var events []event.Event
+	eventsAt := func(at consent.Time) []event.Event {
+		isOther := func(e event.Event) bool { return e.OccurredAt != at }
 		return slices.DeleteFunc(slices.Clone(events), isOther)
 	}
-	known, record := consent.Summarize(nil, in)
+	known, record := rules.Summarize(nil, in)
 	now := firstStamp
 
 	for range 16 {
 		now += oneOf[consent.Time](p.dice, 0, second, second)
 		e := asRecorded(p.nextEvent(now-second, events), now)
-		if e.Kind == consent.Erased {
+		if e.Kind == event.Erased {
 			break
 		}
 
-		want, wantEffect, keep := consent.FoldLate(record, events, e, in)
-		if !e.DependsOnHistory(record) {
-			want, wantEffect = consent.Fold(record, e, in)
+		want, wantEffect, keep := rules.FoldLate(record, events, e, in)
+		if !rules.DependsOnHistory(&e, record) {
+			want, wantEffect = rules.Fold(record, e, in)
 		}
-		got, effect, recordedAt, isEnough := consent.FoldWithSummary(record, e, in, known, eventsAt)
+		got, effect, recordedAt, isEnough := rules.FoldWithSummary(record, e, in, known, eventsAt)
 		isSame := slices.Equal(got, want) && effect == wantEffect && keep == (recordedAt == 0)
 		if isEnough && !isSame {
 			return fmt.Errorf("FoldWithSummary() effect = %d, want %d (recorded at %d, kept %t); "+
@@ -109,26 +110,26 @@ func compareFolds(p *syncedPerson, in consent.FoldContext) error {
 		record = want
 		if keep {
 			events = append(events, e)
-			slices.SortStableFunc(events, func(a, b consent.Event) int {
+			slices.SortStableFunc(events, func(a, b event.Event) int {
 				return int(a.OccurredAt - b.OccurredAt)
 			})
 		}
 		if !isEnough {
-			known, record = consent.Summarize(events, in)
+			known, record = rules.Summarize(events, in)
 		}
 	}
 	return nil
 }
 
 // asRecorded returns an event with the fields that the store sets on arrival.
-func asRecorded(e consent.Event, now consent.Time) consent.Event {
+func asRecorded(e event.Event, now consent.Time) event.Event {
 	e.Stamped = e.OccurredAt == 0 && !e.IsDenial()
-	e.Verbatim = e.Stamped && e.Kind == consent.AttributesSet
-	e.Recorded = consent.Recording{Index: uint64(now), At: now}
+	e.Verbatim = e.Stamped && e.Kind == event.AttributesSet
+	e.Recorded = event.Recording{Index: uint64(now), At: now}
 	return e.Clamped(now)
 }
 
-func historyText(events []consent.Event) (text string) {
+func historyText(events []event.Event) (text string) {
 	for i := range events {
 		e := &events[i]
 		text += fmt.Sprintf("\n%d: %s, stamped %t", e.Recorded.At, eventText(e), e.Stamped)
@@ -191,7 +192,7 @@ func (c *replicaSet) note(step string) {
 }
 
 // step applies an entry with one write per person, and compares the replicas.
-func (c *replicaSet) step(rules consent.Rules) {
+func (c *replicaSet) step(ruleVersion version.Rules) {
 	c.stamp += oneOf(c.dice, 0, 0, 0, minute, 24*hour)
 	c.undoOrRestore()
 
@@ -202,14 +203,14 @@ func (c *replicaSet) step(rules consent.Rules) {
 	}
 	c.prepareReplicas()
 
-	c.note(fmt.Sprintf("at %d, rules %d, import %d:", c.stamp+second, rules, imported))
+	c.note(fmt.Sprintf("at %d, rules %d, import %d:", c.stamp+second, ruleVersion, imported))
 	var commands []Command
 	for _, p := range c.people {
 		command := c.command(Key{})
-		command.Rules = rules
+		command.Rules = ruleVersion
 		command.Write.Import = imported != 0
 		command.Write.ImportNumber = imported
-		command.Write.Events = p.nextWrite(c.feeder, rules)
+		command.Write.Events = p.nextWrite(c.feeder, ruleVersion)
 		commands = append(commands, command)
 	}
 
@@ -302,7 +303,7 @@ func (c *replicaSet) compareWithHistories(p *syncedPerson) {
 
 		// After an erasure, the record retains data from the deleted events until the next fold.
 		events := c.foldedEvents(id)
-		if len(events) == 0 || own.ErasedAt() != 0 || own.FoldedBy() < foldrules.Newest {
+		if len(events) == 0 || own.ErasedAt() != 0 || own.FoldedBy() < version.NewestFold {
 			continue
 		}
 
@@ -341,22 +342,22 @@ func (c *replicaSet) fail(p *syncedPerson, format string, values ...any) {
 type syncedPerson struct {
 	dice
 	ids     []Key
-	kinds   []consent.EventKind
+	kinds   []event.Kind
 	sources []string
-	sent    []consent.Event
+	sent    []event.Event
 	story   string
 }
 
 // relatedKinds groups the event kinds that depend on each other.
-var relatedKinds = [][]consent.EventKind{
-	{consent.AttributesSet, consent.AttributesSet, consent.AttributesSet},
-	{consent.AttributesSet, consent.AttributesSet, consent.Granted},
-	{consent.ObjectionLifted, consent.ObjectionLifted, consent.Objected, consent.Withdrawn},
-	{consent.GroundsRecorded, consent.Objected, consent.Deliverable, consent.Undeliverable},
-	{consent.Unsuppressed, consent.Suppressed, consent.Unrestricted, consent.Restricted},
-	{consent.Granted, consent.EvidenceAdded, consent.EvidenceAdded, consent.Requested},
-	{consent.Granted, consent.Granted, consent.Used, consent.Confirmed},
-	{consent.Linked, consent.Linked, consent.Linked, consent.Unlinked, consent.Invalidated},
+var relatedKinds = [][]event.Kind{
+	{event.AttributesSet, event.AttributesSet, event.AttributesSet},
+	{event.AttributesSet, event.AttributesSet, event.Granted},
+	{event.ObjectionLifted, event.ObjectionLifted, event.Objected, event.Withdrawn},
+	{event.GroundsRecorded, event.Objected, event.Deliverable, event.Undeliverable},
+	{event.Unsuppressed, event.Suppressed, event.Unrestricted, event.Restricted},
+	{event.Granted, event.EvidenceAdded, event.EvidenceAdded, event.Requested},
+	{event.Granted, event.Granted, event.Used, event.Confirmed},
+	{event.Linked, event.Linked, event.Linked, event.Unlinked, event.Invalidated},
 }
 
 func newSyncedPerson(d dice, ids ...Key) *syncedPerson {
@@ -367,17 +368,17 @@ func newSyncedPerson(d dice, ids ...Key) *syncedPerson {
 	return p
 }
 
-func (p *syncedPerson) nextWrite(f *feeder, rules consent.Rules) (events []KeyedEvent) {
+func (p *syncedPerson) nextWrite(f *feeder, ruleVersion version.Rules) (events []KeyedEvent) {
 	for range oneOf(p.dice, 1, 1, 1, 2, 3) {
 		id := p.ids[0]
-		if slices.Contains(p.kinds, consent.Linked) {
+		if slices.Contains(p.kinds, event.Linked) {
 			id = oneOf(p.dice, p.ids...)
 		}
 
 		e := p.nextEvent(f.stamp, f.foldedEvents(id))
-		e.SaleDayAssumed = e.SaleDayAssumed && rules >= consent.SeventhRules
+		e.SaleDayAssumed = e.SaleDayAssumed && ruleVersion >= version.SeventhRules
 		p.story += fmt.Sprintf("\n  id %d: %s", slices.Index(p.ids, id), eventText(&e))
-		if e.Kind == consent.Linked {
+		if e.Kind == event.Linked {
 			events = append(events, linkEvents(e.OccurredAt, slices.Clone(p.ids)...)...)
 			continue
 		}
@@ -386,10 +387,10 @@ func (p *syncedPerson) nextWrite(f *feeder, rules consent.Rules) (events []Keyed
 	return events
 }
 
-func (p *syncedPerson) nextEvent(now consent.Time, recorded []consent.Event) consent.Event {
+func (p *syncedPerson) nextEvent(now consent.Time, recorded []event.Event) event.Event {
 	switch {
 	case p.oneIn(100):
-		return event(consent.Erased, 0)
+		return eventAt(event.Erased, 0)
 	case p.oneIn(30) && len(recorded) > 0:
 		mistake := oneOf(p.dice, recorded...)
 		p.story += "\n  a mistake: " + eventText(&mistake)
@@ -412,63 +413,63 @@ func (p *syncedPerson) nextEvent(now consent.Time, recorded []consent.Event) con
 }
 
 // newEvent returns a random event without a timestamp.
-func (p *syncedPerson) newEvent(now consent.Time) consent.Event {
-	e := consent.Event{Kind: oneOf(p.dice, p.kinds...)}
+func (p *syncedPerson) newEvent(now consent.Time) event.Event {
+	e := event.Event{Kind: oneOf(p.dice, p.kinds...)}
 	e.Evidence.Source = oneOf(p.dice, p.sources...)
 	e.Evidence.Reference = oneOf(p.dice, "", "", "", "", "a", "b")
 	permissions := []string{"stock/email", "news/email"}[:oneOf(p.dice, 1, 1, 2)]
 
 	switch e.Kind {
-	case consent.AttributesSet:
+	case event.AttributesSet:
 		for range oneOf(p.dice, 1, 2, 3) {
 			p.addFact(&e)
 		}
-	case consent.Granted, consent.EvidenceAdded, consent.Confirmed, consent.Used, consent.Requested:
+	case event.Granted, event.EvidenceAdded, event.Confirmed, event.Used, event.Requested:
 		e.Scope.Permissions = permissions
 		e.Evidence.Reference = oneOf(p.dice, "", "a", "b", "c")
-		e.Evidence.Method = oneOf(p.dice, consent.MethodWebForm, consent.MethodWebForm, 0)
-	case consent.Objected, consent.ObjectionLifted:
+		e.Evidence.Method = oneOf(p.dice, event.MethodWebForm, event.MethodWebForm, 0)
+	case event.Objected, event.ObjectionLifted:
 		e.Scope.Permissions = oneOf(p.dice, permissions, permissions[1:], nil)
-		e.Objection = oneOf(p.dice, 0, 0, consent.ObjectionMarketing, consent.ObjectionProfiling)
-	case consent.Withdrawn, consent.GroundsRecorded, consent.Deliverable, consent.Undeliverable:
+		e.Objection = oneOf(p.dice, 0, 0, event.ObjectionMarketing, event.ObjectionProfiling)
+	case event.Withdrawn, event.GroundsRecorded, event.Deliverable, event.Undeliverable:
 		e.Scope.Permissions = permissions
 	default:
 	}
 
 	switch {
-	case e.Kind != consent.Granted:
+	case e.Kind != event.Granted:
 	case p.oneIn(8):
-		e.Evidence.Method = consent.MethodPreTicked
+		e.Evidence.Method = event.MethodPreTicked
 	case p.oneIn(7):
 		e.Terms.ExpiresAt = now + 1000*hour
 	}
 	return e
 }
 
-func (p *syncedPerson) addFact(e *consent.Event) {
-	inMay := func(year uint16) *consent.Date { return &consent.Date{Year: year, Month: 5, Day: 1} }
+func (p *syncedPerson) addFact(e *event.Event) {
+	inMay := func(year uint16) *event.Date { return &event.Date{Year: year, Month: 5, Day: 1} }
 
 	switch a := &e.Attributes; p.IntN(8) {
 	case 0:
 		a.Country = new(oneOf(p.dice, "DE", "PL"))
 	case 1:
-		a.BirthDate = oneOf(p.dice, inMay(1980), inMay(2018), &consent.Date{})
+		a.BirthDate = oneOf(p.dice, inMay(1980), inMay(2018), &event.Date{})
 	case 2:
-		a.LastSale = oneOf(p.dice, inMay(2016), inMay(2026), &consent.Date{})
+		a.LastSale = oneOf(p.dice, inMay(2016), inMay(2026), &event.Date{})
 	case 3:
 		a.GuardianAuthorised = new(p.oneIn(2))
 	case 4:
 		a.AddressFromSale = new(!p.oneIn(3))
 		e.SaleDayAssumed = *a.AddressFromSale && p.oneIn(2)
 	case 5:
-		a.Relationship = oneOf(p.dice, consent.RelationshipCustomer, consent.RelationshipNone)
+		a.Relationship = oneOf(p.dice, event.RelationshipCustomer, event.RelationshipNone)
 	default:
 		a.ContractActive = new(p.oneIn(2))
 	}
 }
 
 // eventText formats the fields that newEvent and nextEvent set.
-func eventText(e *consent.Event) string {
+func eventText(e *event.Event) string {
 	encoded, _ := json.Marshal(&e.Attributes) // can't fail for plain fields
 	isUnset := func(field string) bool {
 		return strings.HasSuffix(field, "null") || field == `"Relationship":0`

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 const (
@@ -25,12 +27,12 @@ func hashPayload(payload []byte) payloadHash {
 }
 
 // requestTime returns the Unix milliseconds in a UUIDv7 (RFC 9562, 5.7).
-func requestTime(id consent.RequestID) consent.Time {
+func requestTime(id backend.RequestID) consent.Time {
 	return consent.Time(binary.BigEndian.Uint64(id[:]) >> 16)
 }
 
 // requestSecond returns the Unix second in a request id, which decides when the id expires.
-func requestSecond(id consent.RequestID) uint64 { return uint64(requestTime(id)) / second }
+func requestSecond(id backend.RequestID) uint64 { return uint64(requestTime(id)) / second }
 
 // requestSet holds the ids of executed requests that haven't expired. Their outcomes are in the
 // ledger, because only retries need them.
@@ -40,23 +42,23 @@ func requestSecond(id consent.RequestID) uint64 { return uint64(requestTime(id))
 // never executed. A log entry's timestamp may be ahead of the cluster time, so it raises the
 // horizon only if the entry doesn't carry the cluster time.
 type requestSet struct {
-	bySecond map[uint64]map[consent.RequestID]struct{}
+	bySecond map[uint64]map[backend.RequestID]struct{}
 	count    int
 }
 
 func newRequestSet() *requestSet {
-	return &requestSet{bySecond: map[uint64]map[consent.RequestID]struct{}{}}
+	return &requestSet{bySecond: map[uint64]map[backend.RequestID]struct{}{}}
 }
 
-func (r *requestSet) has(id consent.RequestID) bool {
+func (r *requestSet) has(id backend.RequestID) bool {
 	_, found := r.bySecond[requestSecond(id)][id]
 	return found
 }
 
-func (r *requestSet) add(id consent.RequestID) {
+func (r *requestSet) add(id backend.RequestID) {
 	created := requestSecond(id)
 	if r.bySecond[created] == nil {
-		r.bySecond[created] = map[consent.RequestID]struct{}{}
+		r.bySecond[created] = map[backend.RequestID]struct{}{}
 	}
 	r.bySecond[created][id] = struct{}{}
 	r.count++
@@ -103,7 +105,7 @@ const horizonLag = 2
 // and has expired. It measures the id's age against the newest log entry's timestamp, because a
 // fast clock may have expired ids early. With a slow cluster clock, it may report true for a new
 // request.
-func (s *Store) MayHaveForgotten(id consent.RequestID) bool {
+func (s *Store) MayHaveForgotten(id backend.RequestID) bool {
 	if requestSecond(id) > horizonAt(s.Head().Stamp) {
 		return false
 	}
@@ -119,7 +121,7 @@ type outcome struct {
 	index   uint64
 	stamp   consent.Time
 
-	effects []consent.Effect // for a write: one per event
+	effects []event.Effect // for a write: one per event
 
 	version int64 // policy version; nonzero for every policy command
 	changed bool  // the policy command created that version
@@ -156,7 +158,7 @@ func decodeOutcome(key, value []byte) (outcome, error) {
 		decoded.changed = reader.bool()
 	}
 	for _, effect := range reader.Rest {
-		decoded.effects = append(decoded.effects, consent.Effect(effect))
+		decoded.effects = append(decoded.effects, event.Effect(effect))
 	}
 	return decoded, reader.valueError("the outcome of request", key)
 }
@@ -164,7 +166,7 @@ func decodeOutcome(key, value []byte) (outcome, error) {
 // firstOutcome returns the outcome of an earlier command with the same request id, and whether
 // there was one. If it returns an error, the command is rejected with that error.
 func firstOutcome(
-	txn *entryTxn, id consent.RequestID, payload payloadHash,
+	txn *entryTxn, id backend.RequestID, payload payloadHash,
 ) (first outcome, found bool, err error) {
 	switch {
 	case !id.HasTime():
@@ -185,7 +187,7 @@ func firstOutcome(
 }
 
 // findOutcome returns the outcome of a request that this entry or an earlier entry has executed.
-func (txn *entryTxn) findOutcome(id consent.RequestID) (_ outcome, found bool) {
+func (txn *entryTxn) findOutcome(id backend.RequestID) (_ outcome, found bool) {
 	if i, isInEntry := txn.outcomeAt[id]; isInEntry {
 		return txn.outcomes[i].outcome, true
 	}
@@ -208,12 +210,12 @@ func (txn *entryTxn) findOutcome(id consent.RequestID) (_ outcome, found bool) {
 
 // executedRequest is a request that the current entry has executed, with its outcome.
 type executedRequest struct {
-	id consent.RequestID
+	id backend.RequestID
 	outcome
 }
 
 // recordOutcome adds a command's outcome, and returns it with the entry's index and time.
-func (txn *entryTxn) recordOutcome(id consent.RequestID, o outcome) outcome {
+func (txn *entryTxn) recordOutcome(id backend.RequestID, o outcome) outcome {
 	o.index = txn.index
 	o.stamp = txn.now
 	txn.outcomeAt[id] = len(txn.outcomes)

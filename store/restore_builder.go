@@ -7,7 +7,7 @@ import (
 	"runtime"
 	"sync/atomic"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/store/internal/spool"
 )
 
@@ -23,7 +23,7 @@ type restorePlan struct {
 	epoch        uint64
 	index        uint64 // log index assigned to all restored data
 	size         uint64 // the stream's size; 0 if it is unknown
-	rules        consent.Rules
+	rules        version.Rules
 	keepsDenials bool
 	// mustBeEmpty makes the builder verify that the replaced state has only blocking events.
 	mustBeEmpty bool

@@ -13,6 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -71,10 +73,10 @@ func checkNoLeftovers(t *testing.T, s *Store) {
 func streamBeyondMemory(t *testing.T) []byte {
 	t.Helper()
 	from := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
-	from.write(nthKey(5), event(consent.Withdrawn, 0))
+	from.write(nthKey(5), eventAt(event.Withdrawn, 0))
 
 	// Pad the stream through a due key, because a restore decodes the values of all other keys.
-	key := dueKey(consent.MaxTime, eventKey(nil, nthKey(5), eventPosition{at: firstStamp}))
+	key := dueKey(event.MaxTime, eventKey(nil, nthKey(5), eventPosition{at: firstStamp}))
 	value := bytes.Repeat([]byte{1}, spoolMemoryBytes+4*spoolChunkBytes)
 	if err := from.store.state.Load().ledger.db.Set(key, value, nil); err != nil {
 		t.Fatal(err)
@@ -129,7 +131,7 @@ func TestAbortDoesntWaitForTheBuilder(t *testing.T) {
 		synctest.Wait()
 
 		f.mustRestoreStep(RestoreCommand{Step: RestoreAbort})
-		checkEffects(t, f.write(nthKey(2), granted(0, "newsletter/email")), consent.Applied)
+		checkEffects(t, f.write(nthKey(2), granted(0, "newsletter/email")), event.Applied)
 		resume()
 		checkNoLeftovers(t, f.store)
 	})
@@ -153,7 +155,7 @@ func TestEndOfRestoreDoesntWaitForRemovals(t *testing.T) {
 				close(isBuilt)
 
 				f.mustRestoreStep(RestoreCommand{Step: last})
-				checkEffects(t, f.write(nthKey(200), granted(0, "games")), consent.Applied)
+				checkEffects(t, f.write(nthKey(200), granted(0, "games")), event.Applied)
 				resume()
 				checkNoLeftovers(t, f.store)
 			})
@@ -197,14 +199,14 @@ func TestBuilderFollowsOptOuts(t *testing.T) {
 		f.mustRestoreStep(RestoreCommand{
 			Step: RestoreVerify, Offset: uint64(len(stream)), Sum: sha256.Sum256(stream),
 		})
-		f.write(nthKey(200), event(consent.Withdrawn, 0))
+		f.write(nthKey(200), eventAt(event.Withdrawn, 0))
 		if percent, _ := f.store.RestoreProgress(); percent != 0 {
 			t.Errorf("RestoreProgress() before the build = %d%%, want 0%%", percent)
 		}
 
 		resume()
 		synctest.Wait()
-		f.write(nthKey(201), event(consent.Withdrawn, 0))
+		f.write(nthKey(201), eventAt(event.Withdrawn, 0))
 		synctest.Wait()
 
 		builder := f.store.restoring.Load().builder
@@ -229,8 +231,8 @@ func TestBuilderFollowsOptOuts(t *testing.T) {
 
 func TestRestoreTimeoutByRules(t *testing.T) {
 	t.Parallel()
-	for rules, timeout := range map[consent.Rules]consent.Time{
-		consent.SeventhRules: 5 * second, consent.EighthRules: 30 * second,
+	for rules, timeout := range map[version.Rules]consent.Time{
+		version.SeventhRules: 5 * second, version.EighthRules: 30 * second,
 	} {
 		f := restoreTarget(t, Options{Changes: fewChanges})
 		piece := &RestoreCommand{Epoch: restoredEpoch, Replace: true, Piece: []byte("half")}
@@ -254,20 +256,20 @@ func TestRestoreIntoManyOptOuts(t *testing.T) {
 	stream := snapshotOf(t, openStore(t, Options{Changes: fewChanges}))
 	for _, tt := range []struct {
 		name                string
-		rules               consent.Rules
-		lastEvent           consent.Event
+		rules               version.Rules
+		lastEvent           event.Event
 		wantFirst, wantLast error
 	}{
-		{"only opt-outs", consent.EighthRules, event(consent.Withdrawn, 0), nil, nil},
-		{"a consent", consent.EighthRules, granted(0, "games"), nil, ErrNotEmpty},
-		{"older rules", consent.SeventhRules, granted(0, "games"), ErrNotEmpty, ErrRestoreEnded},
+		{"only opt-outs", version.EighthRules, eventAt(event.Withdrawn, 0), nil, nil},
+		{"a consent", version.EighthRules, granted(0, "games"), nil, ErrNotEmpty},
+		{"older rules", version.SeventhRules, granted(0, "games"), ErrNotEmpty, ErrRestoreEnded},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
 			lastKey := Key{^uint64(0)}
 			write := f.command(lastKey, tt.lastEvent)
 			for i := range uint64(maxEventsAtFirstPiece) {
-				optOut := KeyedEvent{nthKey(i), event(consent.Withdrawn, 0)}
+				optOut := KeyedEvent{nthKey(i), eventAt(event.Withdrawn, 0)}
 				write.Write.Events = append(write.Write.Events, optOut)
 			}
 			f.mustApply(write)

@@ -1,19 +1,19 @@
 package store
 
-import "github.com/consentd/consentd/consent"
+import "github.com/consentd/consentd/internal/rules/version"
 
 // largePieceBytes is the minimum command size that LargePieceRules inspects.
 const largePieceBytes = 16 << 10
 
 // LargePieceRules reports whether a log entry contains a large restore piece, and returns that
 // piece's rules version. It decodes only headers, and doesn't verify the entry.
-func LargePieceRules(entry []byte) (rules consent.Rules, found bool) {
+func LargePieceRules(entry []byte) (rules version.Rules, found bool) {
 	if len(entry) < largePieceBytes {
 		return 0, false
 	}
 
 	reader := readFields(entry[:len(entry)-checksumBytes])
-	readEntryHeader(&reader, consent.NewestRules)
+	readEntryHeader(&reader, version.NewestRules)
 	for len(reader.Rest) > 0 && reader.Err == nil {
 		command := readFields(reader.Bytes())
 		if len(command.Rest) < largePieceBytes {
@@ -21,7 +21,7 @@ func LargePieceRules(entry []byte) (rules consent.Rules, found bool) {
 		}
 
 		var headers commandHeaders
-		headers.read(&command, consent.NewestRules)
+		headers.read(&command, version.NewestRules)
 		if command.Err == nil && headers.kind == kindRestore {
 			return headers.rules, true
 		}

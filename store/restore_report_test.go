@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // TestRestoreReportsNewlyAllowed restores a backup with a legitimate interest in a second policy.
@@ -44,7 +44,7 @@ func TestRestoreReportsNewlyAllowed(t *testing.T) {
 	} {
 		f := start(versions)
 		f.stamp = from.stamp
-		f.write(nthKey(2), event(consent.Withdrawn, 0, "newsletter/email"))
+		f.write(nthKey(2), eventAt(event.Withdrawn, 0, "newsletter/email"))
 
 		got := f.replace(t, restoredEpoch, stream)
 		if got.Allowed != want.allowed || got.Refused != want.refused {

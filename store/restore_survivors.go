@@ -10,12 +10,17 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/rules/version"
 )
 
 // A restore replaces the current ("replaced") state with the backup's ("restored") state. Events
 // that the backup lacks are carried over if losing them could turn a DENY into an ALLOW: see
-// consent.Survivors. So are newer policies, because an older one may allow more. Both are written
+// rules.Survivors. So are newer policies, because an older one may allow more. Both are written
 // before the restored state goes live, so no check is answered without them.
 //
 // Each replica copies this data locally, from its ledger as of the start of the restore (see
@@ -33,7 +38,7 @@ type survivorKeeper struct {
 	to       *state
 	store    *Store
 	index    uint64 // log index assigned to all restored events
-	rules    consent.Rules
+	rules    version.Rules
 	ctx      context.Context
 	loop     pacer.Loop
 	progress *restoreProgress
@@ -59,7 +64,7 @@ type survivorKeeper struct {
 	// The subject most recently passed to add, its record in the backup, and its next event
 	// ordinal.
 	subject Key
-	backup  consent.Record
+	backup  rules.Record
 	next    uint32
 
 	// Scratch space.
@@ -239,7 +244,7 @@ func (k *survivorKeeper) applyCopiedHashes() error {
 		// Make sure that the subject has a record, or later writes won't look up its evidence
 		// hashes.
 		if len(s.record) == 0 {
-			s.record = consent.EmptyRecord(foldCtx)
+			s.record = rules.EmptyRecord(foldCtx)
 		}
 		s.record = s.record.WithErasedForms(foldCtx)
 		if !txn.isVeryLong(subject) {
@@ -249,7 +254,7 @@ func (k *survivorKeeper) applyCopiedHashes() error {
 		// Resolve the subject's links again, so that dateUnlinks recomputes when it was last
 		// linked. The copied times may be based on links that the restore dropped.
 		if s.links != nil && s.record.MayBeGivenUp() {
-			regroupFrom(txn, []Key{subject}, consent.MinTime)
+			regroupFrom(txn, []Key{subject}, event.MinTime)
 		}
 
 		if len(txn.subjects) < k.keepBatch {
@@ -312,10 +317,10 @@ func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int)
 	inBackup := k.restoredEventsDuring(chunk)
 	named := retractionsIn(history)
 	for i := range chunk {
-		event := chunk[i].event
-		if _, found := inBackup[event.ID()]; !found && !isForgotten {
-			why := consent.Removal{HasRetraction: named.has(event)}
-			keepHashes(txn, subject, s, event, why, chunk[i].recordedAt)
+		ev := chunk[i].event
+		if _, found := inBackup[ev.ID()]; !found && !isForgotten {
+			why := rules.Removal{HasRetraction: named.has(ev)}
+			keepHashes(txn, subject, s, ev, why, chunk[i].recordedAt)
 		}
 	}
 	tenant := k.tenants[replaced.Tenant()]
@@ -349,7 +354,7 @@ func (k *survivorKeeper) add(subject Key, history []storedEvent, first, end int)
 
 // recordsOf returns a subject's pre-restore record and its restored record. They are valid until
 // the next call.
-func (k *survivorKeeper) recordsOf(subject Key) (replaced, restored consent.Record) {
+func (k *survivorKeeper) recordsOf(subject Key) (replaced, restored rules.Record) {
 	replaced = k.from.recordOf(subject, k.from.memory.Get(subject, &k.replacedBuf))
 	return replaced, k.to.memory.Get(subject, &k.restoredBuf)
 }
@@ -357,23 +362,23 @@ func (k *survivorKeeper) recordsOf(subject Key) (replaced, restored consent.Reco
 // hasSameFacts reports whether a subject's pre-restore and restored records match, by EqualFacts
 // and by their latest event time. If not, the backup lacks events, and the restore must store their
 // hashes to detect replays.
-func hasSameFacts(replaced, restored consent.Record) bool {
+func hasSameFacts(replaced, restored rules.Record) bool {
 	return replaced.Newest() == restored.Newest() && replaced.EqualFacts(restored)
 }
 
 // blankUndone clears the events of undone imports in history, because the undo may not have reached
 // this subject yet. They become empty events, so that indexes stay valid. It returns all of
 // history's events, without storage metadata.
-func (k *survivorKeeper) blankUndone(history []storedEvent) []consent.Event {
+func (k *survivorKeeper) blankUndone(history []storedEvent) []event.Event {
 	named := retractionsIn(history)
-	plain := make([]consent.Event, len(history))
+	plain := make([]event.Event, len(history))
 	for i := range history {
 		stored, isRecorded := withoutUndone(k.txn, history[i])
 		isNamedBlocking := history[i].event.IsDenial() && named.has(history[i].event)
 
 		switch {
 		case !isRecorded:
-			stored.event = &consent.Event{}
+			stored.event = &event.Event{}
 		case isNamedBlocking:
 			// A retracted blocking event stays retracted, as in removeUndone.
 			stored.keepIdentityOf(&history[i])
@@ -398,25 +403,25 @@ func (k *survivorKeeper) readNextOrdinal() {
 // survivorsIn returns the events in history[first:end] that must be copied to the restored state.
 // replaced is the subject's record before the restore, and backup is its record in the backup.
 func survivorsIn(
-	history []consent.Event, replaced, backup consent.Record, first, end int,
-) []consent.Survivor {
-	survivors := consent.Survivors(history, backup)
+	history []event.Event, replaced, backup rules.Record, first, end int,
+) []rules.Survivor {
+	survivors := rules.Survivors(history, backup)
 
 	survivors = withRetracted(survivors, history)
-	survivors = append(survivors, consent.LostHandovers(history, replaced, survivors)...)
-	return slices.DeleteFunc(survivors, func(survivor consent.Survivor) bool {
+	survivors = append(survivors, rules.LostHandovers(history, replaced, survivors)...)
+	return slices.DeleteFunc(survivors, func(survivor rules.Survivor) bool {
 		return survivor.Of < first || survivor.Of >= end
 	})
 }
 
 // restoredEventsDuring returns the current subject's events in the restored state that fall within
 // the chunk's time range.
-func (k *survivorKeeper) restoredEventsDuring(chunk []storedEvent) map[consent.EventID]storedEvent {
+func (k *survivorKeeper) restoredEventsDuring(chunk []storedEvent) map[event.ID]storedEvent {
 	byTime := func(a, b storedEvent) int { return cmp.Compare(a.at, b.at) }
 	first := eventKey(nil, k.subject, eventPosition{at: slices.MinFunc(chunk, byTime).at})
 	until := slices.MaxFunc(chunk, byTime).at
 
-	events := map[consent.EventID]storedEvent{}
+	events := map[event.ID]storedEvent{}
 	k.txn.eachEvent(first, nil, func(stored storedEvent) error {
 		if stored.at > until {
 			return errStop
@@ -430,7 +435,7 @@ func (k *survivorKeeper) restoredEventsDuring(chunk []storedEvent) map[consent.E
 // addLostSubmissions adds the hashes of the consents that the restore drops to the subject's
 // record, so that their replays aren't taken for new consents.
 func (k *survivorKeeper) addLostSubmissions(key Key, s *pendingSubject, tenantName string) {
-	foldCtx := consent.FoldContext{
+	foldCtx := rules.FoldContext{
 		Index:       k.index,
 		Rules:       k.txn.rulesOf(s),
 		ErasedForms: k.txn.erasedForms(key, s),
@@ -441,7 +446,7 @@ func (k *survivorKeeper) addLostSubmissions(key Key, s *pendingSubject, tenantNa
 	if tenant := k.to.tenants()[tenantName]; tenant != nil && len(s.record) == 0 {
 		if len(s.newHashes) > 0 || len(foldCtx.ErasedForms()) > 0 {
 			foldCtx.Tenant = tenant.Number
-			s.record = consent.EmptyRecord(foldCtx)
+			s.record = rules.EmptyRecord(foldCtx)
 		}
 	}
 	s.record = s.record.WithErasedForms(foldCtx)
@@ -451,17 +456,17 @@ func (k *survivorKeeper) addLostSubmissions(key Key, s *pendingSubject, tenantNa
 // If the backup already has the event, it adds only the metadata of the later writes that resent
 // it.
 func (k *survivorKeeper) writeSurvivor(
-	tenant string, event consent.Event, original *storedEvent,
-	inBackup map[consent.EventID]storedEvent,
+	tenant string, ev event.Event, original *storedEvent,
+	inBackup map[event.ID]storedEvent,
 ) {
 	txn := k.txn
 
-	k.takeTimesOf(&event, original)
+	k.takeTimesOf(&ev, original)
 	w := pendingWrite{
 		original: original,
 		WriteCommand: &WriteCommand{
 			Tenant: tenant,
-			Events: []KeyedEvent{{k.subject, event}},
+			Events: []KeyedEvent{{k.subject, ev}},
 			Import: true,
 			Caller: original.caller,
 		},
@@ -476,7 +481,7 @@ func (k *survivorKeeper) writeSurvivor(
 	// ids once it is combined with the backup's links.
 	s := txn.subject(k.subject)
 	changes := len(s.changes)
-	if _, err := w.apply(txn); err != nil || event.Kind.ChangesLinks() {
+	if _, err := w.apply(txn); err != nil || ev.Kind.ChangesLinks() {
 		return
 	}
 
@@ -486,22 +491,22 @@ func (k *survivorKeeper) writeSurvivor(
 	}
 
 	k.kept++
-	if isConsent(&event) {
+	if isConsent(&ev) {
 		k.keptConsents++
 	}
 }
 
 // isConsent reports whether an event is a consent that may allow something.
-func isConsent(event *consent.Event) bool {
-	return event.Kind == consent.Granted && !event.IsDenial()
+func isConsent(ev *event.Event) bool {
+	return ev.Kind == event.Granted && !ev.IsDenial()
 }
 
 // takeTimesOf sets the transaction's clock, so that a copied event keeps the times at which it
 // occurred and was recorded. original is the event as stored before the restore.
-func (k *survivorKeeper) takeTimesOf(event *consent.Event, original *storedEvent) {
+func (k *survivorKeeper) takeTimesOf(ev *event.Event, original *storedEvent) {
 	// Keep txn.now at or after the event's timestamp, or the write would treat the event as
 	// future-dated and replace the timestamp.
-	k.txn.now = max(original.recordedAt, original.at, event.OccurredAt)
+	k.txn.now = max(original.recordedAt, original.at, ev.OccurredAt)
 	k.txn.recordedAt = cmp.Or(original.recordedAt, k.txn.now)
 }
 
@@ -528,10 +533,10 @@ func redateReplays(txn *entryTxn, key Key, s *pendingSubject) {
 
 // withRetracted extends kept with each retraction A that is canceled by a retraction B in kept. A
 // has no effect now, but must apply again if B is retracted later.
-func withRetracted(kept []consent.Survivor, plain []consent.Event) []consent.Survivor {
+func withRetracted(kept []rules.Survivor, plain []event.Event) []rules.Survivor {
 	isKept := map[int]bool{}
 	for _, survivor := range kept {
-		if survivor.Event.Kind == consent.Retracted {
+		if survivor.Event.Kind == event.Retracted {
 			isKept[survivor.Of] = true
 		}
 	}
@@ -539,9 +544,9 @@ func withRetracted(kept []consent.Survivor, plain []consent.Event) []consent.Sur
 		return kept
 	}
 
-	for i, by := range consent.Retractions(plain) {
-		if plain[i].Kind == consent.Retracted && isKept[by] {
-			kept = append(kept, consent.Survivor{Of: i, Event: plain[i]})
+	for i, by := range rules.Retractions(plain) {
+		if plain[i].Kind == event.Retracted && isKept[by] {
+			kept = append(kept, rules.Survivor{Of: i, Event: plain[i]})
 		}
 	}
 	return kept
@@ -593,19 +598,19 @@ func (k *survivorKeeper) comparePolicies(keep bool) (list []ReplacedPolicy, err 
 // backupPolicy returns the tenant's newest policy in the backup, or the zero value. diverges is
 // true if the pre-restore state has no policy, or a different one, under that version number.
 func (k *survivorKeeper) backupPolicy(
-	name string, tenant *consent.Tenant,
-) (backup consent.PolicyVersion, diverges bool, err error) {
+	name string, tenant *policy.Tenant,
+) (backup backend.PolicyVersion, diverges bool, err error) {
 	restored := k.to.tenants()[name]
 	if restored == nil || restored.Policy == nil {
 		return backup, false, nil
 	}
 
-	version := restored.Policy.Version
-	backup, err = readPolicy(k.to.ledger.db, policyRef{restored.Number, version}, 0)
+	number := restored.Policy.Version
+	backup, err = readPolicy(k.to.ledger.db, policyRef{restored.Number, number}, 0)
 	if err != nil {
 		return backup, false, err
 	}
-	own, err := readPolicy(k.from.snapshot.pinned, policyRef{tenant.Number, version}, 0)
+	own, err := readPolicy(k.from.snapshot.pinned, policyRef{tenant.Number, number}, 0)
 	if err != nil && !errors.Is(err, consent.ErrUnknownVersion) {
 		return backup, false, err
 	}
@@ -617,7 +622,7 @@ func (k *survivorKeeper) backupPolicy(
 // numbers aren't comparable. Only the current policy is then copied, provided that it was stored
 // after the backup's and differs from it.
 func (k *survivorKeeper) keepPolicies(
-	name string, tenant *consent.Tenant, backup *consent.PolicyVersion, diverges bool,
+	name string, tenant *policy.Tenant, backup *backend.PolicyVersion, diverges bool,
 ) (newest int64, err error) {
 	first := backup.Version + 1
 	if diverges {
@@ -625,12 +630,12 @@ func (k *survivorKeeper) keepPolicies(
 	}
 
 	newest = backup.Version
-	for version := first; version <= tenant.Policy.Version; version++ {
-		policy, err := readPolicy(k.from.snapshot.pinned, policyRef{tenant.Number, version}, 0)
+	for number := first; number <= tenant.Policy.Version; number++ {
+		pol, err := readPolicy(k.from.snapshot.pinned, policyRef{tenant.Number, number}, 0)
 		if err != nil {
 			return 0, err
 		}
-		isNewer := policy.PutAt > backup.PutAt && !bytes.Equal(policy.Document, backup.Document)
+		isNewer := pol.PutAt > backup.PutAt && !bytes.Equal(pol.Document, backup.Document)
 		if diverges && !isNewer {
 			continue
 		}
@@ -638,8 +643,8 @@ func (k *survivorKeeper) keepPolicies(
 		// Skip a policy that would exceed the maximum number of names or tenants, rather than abort
 		// the restore.
 		txn := k.begin()
-		if next, err := withPolicy(txn, txn.tenant(name), &policy); err == nil {
-			newest = putPolicy(txn, next, &policy)
+		if next, err := withPolicy(txn, txn.tenant(name), &pol); err == nil {
+			newest = putPolicy(txn, next, &pol)
 		}
 	}
 	return newest, nil

@@ -6,10 +6,11 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrapid"
-
 	"pgregory.net/rapid"
 )
 
@@ -75,7 +76,7 @@ func TestRestoreAllowsNobodyWhoOptedOut(t *testing.T) {
 			Tenant: testTenant, RequestID: c.Write.RequestID, Document: []byte(restorePolicy),
 		}})
 		said := map[Key]map[string]bool{}
-		sent := map[Key][]consent.Event{}
+		sent := map[Key][]event.Event{}
 		write := func(inBetween bool) {
 			key := nthKey(uint64(rapid.IntRange(1, subjects).Draw(rt, "subject")))
 			e := drawFact(rt)
@@ -83,10 +84,10 @@ func TestRestoreAllowsNobodyWhoOptedOut(t *testing.T) {
 			sent[key] = append(sent[key], e)
 
 			// A replayed pause has no effect.
-			isPause := e.Terms.ValidFrom != 0 && effect == consent.Applied
+			isPause := e.Terms.ValidFrom != 0 && effect == event.Applied
 			for permission, notBy := range map[string]bool{
-				"newsletter/email": e.Objection == consent.ObjectionProfiling,
-				"games":            e.Kind == consent.Suppressed,
+				"newsletter/email": e.Objection == event.ObjectionProfiling,
+				"games":            e.Kind == event.Suppressed,
 			} {
 				isBlocking := e.IsDenial() || isPause && !isOverridden(e, permission, sent[key])
 				if inBetween && isBlocking && e.Covers(permission) && !notBy {
@@ -110,8 +111,8 @@ func TestRestoreAllowsNobodyWhoOptedOut(t *testing.T) {
 			var buf Buffer
 			record := f.store.Record(key, &buf)
 			for name := range permissions {
-				d := consent.Decide(tenant.Policy.Permission(name), record,
-					consent.Question{SimilarGoods: true}, f.stamp+1)
+				d := rules.Decide(tenant.Policy.Permission(name), record,
+					rules.Question{SimilarGoods: true}, f.stamp+1)
 				if d.Allowed {
 					rt.Fatalf("Decide(%x, %s) = %+v, want DENY from the opt-out after the backup",
 						key, name, d)
@@ -127,11 +128,11 @@ func TestRestoreAllowsNobodyWhoOptedOut(t *testing.T) {
 // isOverridden reports whether an event in sent overrides the pause. A pause takes the earliest
 // timestamp of its form. Any newer form or revocation therefore overrides it, even if the pause was
 // requested later.
-func isOverridden(pause consent.Event, permission string, sent []consent.Event) bool {
+func isOverridden(pause event.Event, permission string, sent []event.Event) bool {
 	known := map[string]bool{}
 	for _, e := range sent {
-		isNewForm := e.Kind == consent.Granted && !known[e.Evidence.Reference]
-		lifts := e.Kind == consent.ObjectionLifted &&
+		isNewForm := e.Kind == event.Granted && !known[e.Evidence.Reference]
+		lifts := e.Kind == event.ObjectionLifted &&
 			slices.Contains(e.Scope.Permissions, permission)
 		if known[pause.Evidence.Reference] && (isNewForm || lifts) {
 			return true
@@ -142,28 +143,28 @@ func isOverridden(pause consent.Event, permission string, sent []consent.Event) 
 }
 
 // drawFact generates a random event without a timestamp.
-func drawFact(t *rapid.T) consent.Event {
+func drawFact(t *rapid.T) event.Event {
 	yes := true
-	e := consent.Event{Kind: rapid.SampledFrom([]consent.EventKind{
-		consent.Granted, consent.Granted, consent.Withdrawn, consent.Refused, consent.Objected,
-		consent.ObjectionLifted, consent.Suppressed, consent.Unsuppressed, consent.Erased,
-		consent.AttributesSet,
+	e := event.Event{Kind: rapid.SampledFrom([]event.Kind{
+		event.Granted, event.Granted, event.Withdrawn, event.Refused, event.Objected,
+		event.ObjectionLifted, event.Suppressed, event.Unsuppressed, event.Erased,
+		event.AttributesSet,
 	}).Draw(t, "kind")}
 	switch e.Kind {
-	case consent.Granted:
+	case event.Granted:
 		e = granted(0, "newsletter/email", "games")
 		e.Evidence.Reference = fmt.Sprint("form-", rapid.IntRange(1, 3).Draw(t, "form"))
 		if rapid.IntRange(0, 3).Draw(t, "a pause") == 3 {
-			e.Terms.ValidFrom = consent.MaxTime
+			e.Terms.ValidFrom = event.MaxTime
 		}
-	case consent.Withdrawn, consent.Refused, consent.ObjectionLifted:
+	case event.Withdrawn, event.Refused, event.ObjectionLifted:
 		e.Scope.Permissions = rapid.SampledFrom([][]string{nil, {"newsletter/email"}, {"games"}}).
 			Draw(t, "scope")
-	case consent.Objected:
-		e.Objection = consent.ObjectionKind(rapid.SampledFrom([]int{0, 1, 3}).Draw(t, "objection"))
-	case consent.AttributesSet:
-		e.Attributes = consent.Attributes{
-			Relationship: consent.RelationshipCustomer, AddressFromSale: &yes, OptOutNoticeGiven: &yes,
+	case event.Objected:
+		e.Objection = event.ObjectionKind(rapid.SampledFrom([]int{0, 1, 3}).Draw(t, "objection"))
+	case event.AttributesSet:
+		e.Attributes = event.Attributes{
+			Relationship: event.RelationshipCustomer, AddressFromSale: &yes, OptOutNoticeGiven: &yes,
 		}
 	}
 	return e
@@ -174,7 +175,7 @@ func TestRestoreKeepsBlockingEvents(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	const games = "games"
-	lift := event(consent.ObjectionLifted, 0, games)
+	lift := eventAt(event.ObjectionLifted, 0, games)
 	tests := []struct {
 		name  string
 		since func(f *feeder)
@@ -182,28 +183,28 @@ func TestRestoreKeepsBlockingEvents(t *testing.T) {
 		given bool
 	}{
 		{"nothing", func(*feeder) {}, 0, true},
-		{"a withdrawal", func(f *feeder) { f.newest(event(consent.Withdrawn, 0, games)) }, 1, false},
+		{"a withdrawal", func(f *feeder) { f.newest(eventAt(event.Withdrawn, 0, games)) }, 1, false},
 		{"an objection, and its end", func(f *feeder) {
-			f.newest(event(consent.Objected, 0, games))
+			f.newest(eventAt(event.Objected, 0, games))
 			f.newest(lift)
 		}, 1, true},
 		{"an erasure, and the old form again", func(f *feeder) {
-			f.newest(event(consent.Erased, 0))
+			f.newest(eventAt(event.Erased, 0))
 			f.newest(granted(0, games))
 		}, 1, false},
 		{"a withdrawal by mistake", func(f *feeder) {
-			f.newest(event(consent.Withdrawn, 0, games))
+			f.newest(eventAt(event.Withdrawn, 0, games))
 			f.retractNewest()
 		}, 0, true},
 		{"a consent by mistake", func(f *feeder) { f.retractNewest() }, 0, false},
 		{"a withdrawal, and the old form again with an end", func(f *feeder) {
-			f.newest(event(consent.Withdrawn, 0, games))
+			f.newest(eventAt(event.Withdrawn, 0, games))
 			again := granted(0, games)
 			again.Terms.ExpiresAt = f.stamp + 1e9*second
 			f.newest(again)
 		}, 2, false},
 		{"a withdrawal, and a later consent", func(f *feeder) {
-			f.newest(event(consent.Withdrawn, 0, games))
+			f.newest(eventAt(event.Withdrawn, 0, games))
 			again := granted(0, games)
 			again.Evidence.Reference = "form-2"
 			f.newest(again)
@@ -218,11 +219,11 @@ func TestRestoreKeepsBlockingEvents(t *testing.T) {
 			if kept := f.replaceKeeping(t, uint64(i+1), stream); kept != tt.kept {
 				t.Errorf("restore kept %d blocking events, want %d", kept, tt.kept)
 			}
-			if given := f.consent(games).State == consent.StateGiven; given != tt.given {
+			if given := f.consent(games).State == rules.StateGiven; given != tt.given {
 				t.Errorf("consent given after the restore = %t, want %t", given, tt.given)
 			}
 			f.newest(granted(0, games)) // replay a form from before the restore
-			if given := f.consent(games).State == consent.StateGiven; given != tt.given {
+			if given := f.consent(games).State == rules.StateGiven; given != tt.given {
 				t.Errorf("consent given after a replay = %t, want %t", given, tt.given)
 			}
 			if !f.replaysAlike() {
@@ -246,16 +247,16 @@ func TestRestoreKnowsLostForms(t *testing.T) {
 		if !isLater {
 			f.newest(form)
 		}
-		f.newest(event(consent.Withdrawn, 0, games))
+		f.newest(eventAt(event.Withdrawn, 0, games))
 		if isLater {
 			f.newest(form)
 		}
 		f.replaceKeeping(t, uint64(i+1), stream)
-		if f.consent(games).State == consent.StateGiven {
+		if f.consent(games).State == rules.StateGiven {
 			t.Error("consent state after the restore = StateGiven, want the withdrawal to apply")
 		}
 		f.newest(form)
-		if given := f.consent(games).State == consent.StateGiven; given != isLater {
+		if given := f.consent(games).State == rules.StateGiven; given != isLater {
 			t.Errorf("consent given after a replay = %t, want %t", given, isLater)
 		}
 	}
@@ -266,13 +267,13 @@ func TestRestoreKnowsLostForms(t *testing.T) {
 func TestWithdrawalAfterARestore(t *testing.T) {
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{}))
-	f.newest(event(consent.Requested, 0, "games"))
+	f.newest(eventAt(event.Requested, 0, "games"))
 	stream := snapshotOf(t, f.store)
 	f.newest(granted(0, "games"))
 	f.replaceKeeping(t, 1, stream)
-	f.newest(event(consent.Withdrawn, 0, "games"))
+	f.newest(eventAt(event.Withdrawn, 0, "games"))
 	f.newest(granted(0, "games"))
-	if f.consent("games").State == consent.StateGiven {
+	if f.consent("games").State == rules.StateGiven {
 		t.Error("consent state after a replay = StateGiven, want the withdrawal to apply")
 	}
 }
@@ -294,7 +295,7 @@ func TestLostFormKeepsOriginalTimestamp(t *testing.T) {
 }
 
 // newest writes an event for subject 1 under the newest rules.
-func (f *feeder) newest(e consent.Event) {
+func (f *feeder) newest(e event.Event) {
 	f.tb.Helper()
 	if r := f.apply(f.command(nthKey(1), e))[0]; r.Err != nil {
 		f.tb.Fatal(r.Err)
@@ -304,11 +305,11 @@ func (f *feeder) newest(e consent.Event) {
 // retractNewest retracts the newest event of the first subject.
 func (f *feeder) retractNewest() {
 	f.tb.Helper()
-	history, _, err := f.store.History(nthKey(1), consent.HistoryPage{Limit: 100})
+	history, _, err := f.store.History(nthKey(1), backend.HistoryPage{Limit: 100})
 	if err != nil || len(history) == 0 {
 		f.tb.Fatalf("History() = %d events, %v, want at least 1", len(history), err)
 	}
-	f.newest(consent.Event{Kind: consent.Retracted, Retraction: consent.Retraction{
+	f.newest(event.Event{Kind: event.Retracted, Retraction: event.Retraction{
 		Of: history[len(history)-1].Event.ID(), Reason: "a mistake", Author: "service desk",
 	}})
 }
@@ -323,10 +324,10 @@ func TestRestoreInPieces(t *testing.T) {
 	f.newest(granted(0, "news/email"))
 	backup, country := snapshotOf(t, f.store), "PL"
 	for i := range 3 * keepBatch {
-		e := event(consent.Withdrawn, 0, "news/email")
+		e := eventAt(event.Withdrawn, 0, "news/email")
 		switch {
 		case i%keepBatch == 7:
-			e = consent.Event{Kind: consent.AttributesSet, Attributes: consent.Attributes{Country: &country}}
+			e = event.Event{Kind: event.AttributesSet, Attributes: event.Attributes{Country: &country}}
 		case i%2 == 0:
 			e = granted(0, "news/email")
 			e.Evidence.Reference = fmt.Sprint("form-", i)
@@ -335,7 +336,7 @@ func TestRestoreInPieces(t *testing.T) {
 	}
 	f.newest(retractionOf(0, history(t, f.store, nthKey(1))[9].Event))
 	f.replaceKeeping(t, 1, backup)
-	if got := f.consent("news/email").State; got != consent.StateWithdrawn || !f.replaysAlike() {
+	if got := f.consent("news/email").State; got != rules.StateWithdrawn || !f.replaysAlike() {
 		t.Errorf("consent state after the restore = %v, want StateWithdrawn and an identical "+
 			"log replay", got)
 	}
@@ -350,17 +351,17 @@ func TestRestoreOverwritesNothing(t *testing.T) {
 	f.putRestored(0)
 	imported, at := f.beginImport(), f.stamp-minute
 	f.apply(f.importRows(imported, nthKey(1),
-		event(consent.Withdrawn, at-1, "news/email")))
+		eventAt(event.Withdrawn, at-1, "news/email")))
 	f.newest(granted(at, "news/email"))
 	backup := snapshotOf(t, f.store)
 	f.undoImport(imported)
-	f.newest(event(consent.Suppressed, at))
+	f.newest(eventAt(event.Suppressed, at))
 	f.replaceKeeping(t, 1, backup)
-	kinds := map[consent.EventKind]int{}
+	kinds := map[event.Kind]int{}
 	for _, e := range history(t, f.store, nthKey(1)) {
 		kinds[e.Event.Kind]++
 	}
-	if kinds[consent.Granted] != 1 || kinds[consent.Suppressed] != 1 {
+	if kinds[event.Granted] != 1 || kinds[event.Suppressed] != 1 {
 		t.Errorf("event counts after the restore = %v, want 1 Granted and 1 Suppressed", kinds)
 	}
 }
@@ -374,12 +375,12 @@ func TestRestoreDuringUndoKeepsRetraction(t *testing.T) {
 	f.mustPutPolicy([]byte(restorePolicy), "")
 	backup := snapshotOf(t, f.store)
 
-	objection := event(consent.Objected, 0, "games")
+	objection := eventAt(event.Objected, 0, "games")
 	objection.Undated = true
 	first := f.beginImport()
 	f.mustApply(f.importRows(first, anna, objection))
 	f.mustApply(f.importRows(f.beginImport(), anna, objection))
-	f.mustApply(f.command(anna, f.retractionOfLast(anna, consent.Objected)))
+	f.mustApply(f.command(anna, f.retractionOfLast(anna, event.Objected)))
 	f.undoSubjects(first)
 
 	f.replace(t, 1001, backup)

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/version"
 )
 
 // Most histories haven't changed since the backup. survivorKeeper.add would need several iterators
@@ -112,10 +112,10 @@ func (k *survivorKeeper) maySkip(subject Key, copied *historyCopy) (bool, error)
 	}
 
 	// Don't skip a record from before SeventhRules, because k.add may upgrade its format. Only
-	// records without facts can still be that old. The cutoff isn't foldrules.Oldest, which
+	// records without facts can still be that old. The cutoff isn't version.OldestFold, which
 	// changes between releases, because all releases must skip the same records.
 	replaced, restored := k.recordsOf(subject)
-	isRecent := len(restored) > 0 && restored.FoldedBy() >= consent.SeventhRules
+	isRecent := len(restored) > 0 && restored.FoldedBy() >= version.SeventhRules
 	if !isRecent || !hasSameFacts(replaced, restored) {
 		return false, nil
 	}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
@@ -19,7 +21,7 @@ func keeperFor(
 	ctx context.Context, tb testing.TB, s *Store, stream []byte,
 ) (_ *survivorKeeper, release func()) {
 	tb.Helper()
-	plan := &restorePlan{epoch: restoredEpoch, index: s.Applied() + 1, rules: consent.NewestRules}
+	plan := &restorePlan{epoch: restoredEpoch, index: s.Applied() + 1, rules: version.NewestRules}
 	dir := s.dir.ledgerPath(s.dir.nextNumber())
 	restored, err := s.buildReindexed(tb.Context(), dir, bytes.NewReader(stream), plan, nil)
 	if err != nil {
@@ -41,7 +43,7 @@ func keeperFor(
 }
 
 // writeRandomly applies random commands of all kinds to a few subjects.
-func (f *feeder) writeRandomly(rt *rapid.T, rules consent.Rules, most int, imports *[]uint64) {
+func (f *feeder) writeRandomly(rt *rapid.T, rules version.Rules, most int, imports *[]uint64) {
 	drawKey := func() Key { return nthKey(rapid.Uint64Range(1, 6).Draw(rt, "subject")) }
 	for range rapid.IntRange(0, most).Draw(rt, "commands") {
 		key, fact := drawKey(), drawAnyFact(rt)
@@ -83,9 +85,9 @@ func TestUnchangedHistoriesNeedNoMerge(t *testing.T) {
 		f.putRestored(0)
 
 		var imports []uint64
-		f.writeRandomly(rt, consent.NewestRules, 30, &imports)
+		f.writeRandomly(rt, version.NewestRules, 30, &imports)
 		stream := snapshotOf(t, f.store)
-		f.writeRandomly(rt, consent.NewestRules, 5, &imports)
+		f.writeRandomly(rt, version.NewestRules, 5, &imports)
 
 		batch := rapid.SampledFrom([]int{1, 2, 3, keepBatch}).Draw(rt, "batch")
 		restore := func(copiedBytes int) (pairs []byte, kept uint64) {
@@ -128,7 +130,7 @@ func TestUnchangedHistoriesShareIterators(t *testing.T) {
 	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
 	var commands []Command
 	for i := range uint64(50) {
-		commands = append(commands, f.command(nthKey(i), event(consent.Withdrawn, 0)))
+		commands = append(commands, f.command(nthKey(i), eventAt(event.Withdrawn, 0)))
 	}
 	f.apply(commands...)
 
@@ -154,7 +156,7 @@ func TestKeeperStagesStopOnCancel(t *testing.T) {
 	f.putRestored(0)
 	imported := f.beginImport()
 	f.mustApply(f.importRows(imported, nthKey(1), granted(0, "news/email")))
-	f.write(nthKey(2), event(consent.Withdrawn, 0))
+	f.write(nthKey(2), eventAt(event.Withdrawn, 0))
 	stream := snapshotOf(t, f.store)
 	f.undoImport(imported)
 

@@ -7,7 +7,7 @@ import (
 	"io"
 	"sync/atomic"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/store/internal/spool"
 )
 
@@ -44,7 +44,7 @@ func (q *writeQueue) accept(command *decodedCommand, result *outcome) {
 
 	q.backlog.Add(int64(len(command.Write.Events)))
 	for _, effect := range result.effects {
-		if effect != consent.Unchanged {
+		if effect != event.Unchanged {
 			q.effective.Add(1)
 		}
 	}

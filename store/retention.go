@@ -7,7 +7,11 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // Package retention decides which records may be deleted, and retention_pass.go finds them. This
@@ -23,7 +27,7 @@ type retentionChanges struct {
 	isCopied bool
 
 	deleted map[Key]*deletedSubject
-	purged  []consent.Tenant // tenants that this entry starts purging
+	purged  []policy.Tenant // tenants that this entry starts purging
 }
 
 // edit returns the state for modification, copying it on first use.
@@ -74,7 +78,7 @@ func (r *retentionChanges) deleteExpired(txn *entryTxn, c *retention.Command) {
 	if !hasState || tenant == nil || tenant.Policy == nil || tenant.Policy.Version != c.Policy {
 		return
 	}
-	rules := retention.NewRules(tenant, state.Clock.Trusted)
+	ruleVersion := retention.NewRules(tenant, state.Clock.Trusted)
 
 	r.eachSubject(txn, c, func(subject *deletedSubject) bool {
 		// Keep a subject that this entry has touched, because its new events aren't in the ledger
@@ -92,7 +96,7 @@ func (r *retentionChanges) deleteExpired(txn *entryTxn, c *retention.Command) {
 			return false
 		}
 
-		footprint := rules.Expired(subject.record)
+		footprint := ruleVersion.Expired(subject.record)
 		if footprint != nil {
 			state = state.WithDeleted(footprint, tenant.Names, c.Floor, txn.now)
 		}
@@ -112,7 +116,7 @@ func (r *retentionChanges) beginPurge(txn *entryTxn, number uint32) {
 	state := r.edit()
 	state.Purged[number] = tenant.Name
 	delete(state.Tenants, number)
-	r.purged = append(r.purged, consent.Tenant{
+	r.purged = append(r.purged, policy.Tenant{
 		Name:   tenant.Name,
 		Number: number,
 		Epoch:  txn.meta.epoch,
@@ -146,7 +150,7 @@ func (r *retentionChanges) eachSubject(
 	}
 	for _, key := range slices.Compact(slices.SortedFunc(slices.Values(c.Subjects), compareKeys)) {
 		var buf Buffer
-		record := consent.Record(txn.state.memory.Get(key, &buf))
+		record := rules.Record(txn.state.memory.Get(key, &buf))
 		txn.fail(txn.state.memory.Err()) // an evicted record may be unreadable instead of absent
 		if len(record) == 0 || record.Tenant() != c.Tenant {
 			continue
@@ -191,7 +195,7 @@ func (r *retentionChanges) write(txn *entryTxn) {
 }
 
 // deleteTenant deletes a tenant with its names, policies and imports, but not its subjects.
-func deleteTenant(txn *entryTxn, tenant *consent.Tenant) {
+func deleteTenant(txn *entryTxn, tenant *policy.Tenant) {
 	for _, prefix := range []byte{prefixTenant, prefixName, prefixPolicy} {
 		txn.fail(deletePrefix(txn.batch, tenantKey(prefix, tenant.Number)))
 	}
@@ -241,7 +245,7 @@ func (r *retentionChanges) publishRecords(st *state, index uint64) {
 // withoutPurged removes newly purged tenants from head, and returns the updated changes.
 // Subscribers receive a purged tenant without a policy, which makes every release fail closed.
 func (r *retentionChanges) withoutPurged(
-	head *consent.Head, changes []tenantChange,
+	head *backend.Head, changes []tenantChange,
 ) []tenantChange {
 	if len(r.purged) == 0 {
 		return changes
@@ -271,7 +275,7 @@ func (r *retentionChanges) checkName(tenant string) error {
 // acceptPolicy returns an error if a tenant's new policy depends on records that were already
 // deleted. Otherwise it enables or disables retention for the tenant.
 func (r *retentionChanges) acceptPolicy(
-	txn *entryTxn, next *consent.Tenant, document []byte, current *consent.Policy,
+	txn *entryTxn, next *policy.Tenant, document []byte, current *policy.Policy,
 ) error {
 	state, hasState := r.Tenants[next.Number]
 	if err := state.CheckPolicy(next, document, current); err != nil {
@@ -293,9 +297,9 @@ func (r *retentionChanges) acceptPolicy(
 	return nil
 }
 
-// CheckPolicy returns a *consent.PolicyError if forget_after has deleted records that the parsed
+// CheckPolicy returns a *policy.Error if forget_after has deleted records that the parsed
 // policy would need.
-func (s *Store) CheckPolicy(tenant string, policy *consent.Policy, document []byte) (err error) {
+func (s *Store) CheckPolicy(tenant string, pol *policy.Policy, document []byte) (err error) {
 	st := s.state.Load()
 	current := st.tenants()[tenant]
 	if current == nil {
@@ -303,7 +307,7 @@ func (s *Store) CheckPolicy(tenant string, policy *consent.Policy, document []by
 	}
 
 	next := *current
-	next.Policy, next.Names, err = policy.Replacing(current.Policy).Bind(0, current.Names)
+	next.Policy, next.Names, err = pol.Replacing(current.Policy).Bind(0, current.Names)
 	if err != nil {
 		return err
 	}
@@ -312,14 +316,14 @@ func (s *Store) CheckPolicy(tenant string, policy *consent.Policy, document []by
 
 // CheckPastKnown returns consent.ErrPastUnknown if retention may have deleted a record that an id
 // had at the given time. The keys are the pseudonyms of the id's variants. It reads from disk.
-func (s *Store) CheckPastKnown(t *consent.Tenant, keys []Key, at consent.Time) error {
+func (s *Store) CheckPastKnown(t *policy.Tenant, keys []Key, at consent.Time) error {
 	return s.withState(func(st *state) error {
 		state := st.retention.Load().Tenants[t.Number]
 		if at >= state.LastDeletion {
 			return nil
 		}
 
-		firstRecorded := consent.MaxTime
+		firstRecorded := event.MaxTime
 		err := scanSubjects(st.ledger.db, keys, func(_ int, _, value []byte) error {
 			header, stored, _ := readEventHeader(value)
 			firstRecorded = min(firstRecorded, stored.recordedAt)

@@ -7,6 +7,9 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
@@ -14,11 +17,11 @@ import (
 
 func TestRetentionStateRoundTrip(t *testing.T) {
 	t.Parallel()
-	times := rapid.Map(rapid.Int64Range(0, int64(consent.MaxTime)),
+	times := rapid.Map(rapid.Int64Range(0, int64(event.MaxTime)),
 		func(at int64) consent.Time { return consent.Time(at) })
 	traces := rapid.Custom(func(t *rapid.T) retention.Trace {
 		return retention.Trace{
-			Kind: consent.NameKind(rapid.Byte().Draw(t, "kind")),
+			Kind: event.NameKind(rapid.Byte().Draw(t, "kind")),
 			Name: rapid.String().Draw(t, "name"), IsOptOut: rapid.Bool().Draw(t, "is opt-out"),
 			Newest: times.Draw(t, "newest"),
 		}
@@ -47,7 +50,7 @@ func FuzzDecodeRetention(f *testing.F) {
 	f.Add(encodeRetention(&retention.Tenant{}))
 	f.Add(encodeRetention(&retention.Tenant{
 		Clock: retention.StartClock(firstStamp), FirstDeletion: 1, LastDeletion: 2,
-		Traces: []retention.Trace{{Kind: consent.PermissionName, Name: "ads", Newest: firstStamp}},
+		Traces: []retention.Trace{{Kind: event.PermissionName, Name: "ads", Newest: firstStamp}},
 	}))
 
 	f.Fuzz(func(t *testing.T, value []byte) {
@@ -71,15 +74,15 @@ func TestUnknownRetentionCommandsAreRefused(t *testing.T) {
 	t.Parallel()
 	for name, command := range map[string]Command{
 		"a later step": {
-			Retention: &retention.Command{Step: retention.Steps}, Rules: consent.EighthRules,
+			Retention: &retention.Command{Step: retention.Steps}, Rules: version.EighthRules,
 		},
 		"too high a tenant": {
-			Retention: &retention.Command{Tenant: consent.MaxTenant + 1},
-			Rules:     consent.EighthRules,
+			Retention: &retention.Command{Tenant: rules.MaxTenant + 1},
+			Rules:     version.EighthRules,
 		},
-		"older rules": {Retention: &retention.Command{}, Rules: consent.SeventhRules},
+		"older rules": {Retention: &retention.Command{}, Rules: version.SeventhRules},
 	} {
-		_, err := decodeCommand(EncodeCommand(command), consent.NewestRules)
+		_, err := decodeCommand(EncodeCommand(command), version.NewestRules)
 		if err == nil || !strings.Contains(err.Error(), "upgrade") {
 			t.Errorf("decodeCommand(%s) = %v, want an error containing \"upgrade\"", name, err)
 		}

@@ -10,6 +10,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 const (
@@ -46,7 +49,7 @@ func newRetentionFeeder(t *testing.T) *retentionFeeder {
 // commit is a Committer.
 func (f *retentionFeeder) commit(c Command) error { return f.apply(c)[0].Err }
 
-func (f *retentionFeeder) tenant() *consent.Tenant { return f.store.Head().Tenants[testTenant] }
+func (f *retentionFeeder) tenant() *policy.Tenant { return f.store.Head().Tenants[testTenant] }
 
 // step returns a retention command for the feeder's tenant, with the current epoch and policy
 // version.
@@ -92,7 +95,7 @@ func (f *retentionFeeder) purge() {
 }
 
 // give records a consent to "ads" with an explicit timestamp, and returns the event.
-func (f *retentionFeeder) give(key Key) consent.Event {
+func (f *retentionFeeder) give(key Key) event.Event {
 	f.tb.Helper()
 	given := granted(f.stamp, "ads")
 	f.writeNew(key, given)
@@ -101,7 +104,7 @@ func (f *retentionFeeder) give(key Key) consent.Event {
 
 func (f *retentionFeeder) decide(key Key, permission string) consent.Reason {
 	p := f.tenant().Policy.Permission(permission)
-	return consent.Decide(p, f.record(key), consent.Question{}, f.stamp).Reason
+	return rules.Decide(p, f.record(key), rules.Question{}, f.stamp).Reason
 }
 
 // ledgerKeys returns the ledger's keys, without the outcomes of requests.

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/pacer"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/store/internal/recordmem"
 )
 
@@ -87,12 +87,12 @@ func (s *Store) DeleteExpired(ctx context.Context, commit Committer) (deleted in
 			return err
 		}
 
-		rules := map[uint32]*retention.Rules{}
+		ruleVersion := map[uint32]*retention.Rules{}
 		commands := map[uint32]retention.Command{}
 		states := st.retention.Load().Tenants
 		for _, tenant := range st.tenants() {
 			if state, found := states[tenant.Number]; found && retention.IsEnabled(tenant.Policy) {
-				rules[tenant.Number] = retention.NewRules(tenant, state.Clock.Trusted)
+				ruleVersion[tenant.Number] = retention.NewRules(tenant, state.Clock.Trusted)
 				commands[tenant.Number] = retention.Command{
 					Step:    retention.DeleteExpired,
 					Tenant:  tenant.Number,
@@ -101,13 +101,13 @@ func (s *Store) DeleteExpired(ctx context.Context, commit Committer) (deleted in
 				}
 			}
 		}
-		if len(rules) == 0 {
+		if len(ruleVersion) == 0 {
 			return nil
 		}
 
 		defer func() { deleted = pass.proposed }()
-		return pass.run(commands, func(record consent.Record) bool {
-			return rules[record.Tenant()].Expired(record) != nil
+		return pass.run(commands, func(record rules.Record) bool {
+			return ruleVersion[record.Tenant()].Expired(record) != nil
 		})
 	})
 	return deleted, err
@@ -166,7 +166,7 @@ type deletionBatch struct {
 // run deletes the records for which isChosen returns true. The commands map holds the template for
 // each tenant's deletion commands. Tenants without one are skipped.
 func (p *deletionPass) run(
-	commands map[uint32]retention.Command, isChosen func(consent.Record) bool,
+	commands map[uint32]retention.Command, isChosen func(rules.Record) bool,
 ) error {
 	batches := map[uint32]*deletionBatch{}
 	for number, command := range commands {
@@ -175,12 +175,12 @@ func (p *deletionPass) run(
 
 	scanner := p.state.memory.NewScanner()
 	for shard := range recordmem.Shards {
-		chosen := map[Key]consent.Record{}
+		chosen := map[Key]rules.Record{}
 		size := 0
 		for key, words := range scanner.Shard(shard) {
 			p.loop.Pace()
 			size++
-			record := consent.Record(words)
+			record := rules.Record(words)
 			if batches[record.Tenant()] != nil && isChosen(record) {
 				chosen[key] = record
 			}
@@ -205,7 +205,7 @@ func (p *deletionPass) run(
 // addShard adds a shard's selected records to their tenants' batches, and commits full batches. It
 // reads their histories to size the commands, which also warms the block cache for Apply.
 func (p *deletionPass) addShard(
-	batches map[uint32]*deletionBatch, chosen map[Key]consent.Record, shard, size int,
+	batches map[uint32]*deletionBatch, chosen map[Key]rules.Record, shard, size int,
 ) error {
 	subjects, err := p.read(chosen)
 	if err != nil {
@@ -240,13 +240,13 @@ func (p *deletionPass) addShard(
 // deletionPass needs.
 type chosenSubject struct {
 	key    Key
-	record consent.Record
+	record rules.Record
 	keys   int
 	isKept bool // the history has an event that is exempt from forget_after
 }
 
 // read inspects the given records' histories, and returns the deletion candidates in key order.
-func (p *deletionPass) read(records map[Key]consent.Record) (list []chosenSubject, err error) {
+func (p *deletionPass) read(records map[Key]rules.Record) (list []chosenSubject, err error) {
 	if len(records) == 0 {
 		return nil, nil
 	}

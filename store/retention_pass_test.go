@@ -12,6 +12,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pacer"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/store/internal/recordmem"
 )
 
@@ -41,7 +42,7 @@ func (f *passFixture) refuse(from, to uint64, events int, daysAgo consent.Time) 
 	var all []KeyedEvent
 	for n := from; n < to; n++ {
 		for i := range consent.Time(events) {
-			refusal := event(consent.Refused, firstStamp-daysAgo*24*hour+i*minute, "ads")
+			refusal := eventAt(event.Refused, firstStamp-daysAgo*24*hour+i*minute, "ads")
 			all = append(all, KeyedEvent{nthKey(n), refusal})
 		}
 	}
@@ -112,7 +113,7 @@ func TestPassLimitsRebuiltSlotsOfCommand(t *testing.T) {
 	f.addExpired(0, shards)
 
 	// Put the other tenant's records directly into memory, which is much faster than writing them.
-	other := f.command(nthKey(shards), event(consent.Refused, firstStamp, "ads"))
+	other := f.command(nthKey(shards), eventAt(event.Refused, firstStamp, "ads"))
 	other.Write.Tenant = "other"
 	if err := f.apply(other)[0].Err; err != nil {
 		t.Fatal(err)

@@ -10,6 +10,8 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/store/internal/recordmem"
 )
 
@@ -34,7 +36,7 @@ func (k *survivorKeeper) finishPurges() error {
 		subjects := map[uint32][]Key{}
 		for key, words := range scanner.Shard(shard) {
 			k.loop.Pace()
-			if tenant := consent.Record(words).Tenant(); purging[tenant] != "" {
+			if tenant := rules.Record(words).Tenant(); purging[tenant] != "" {
 				subjects[tenant] = append(subjects[tenant], key)
 			}
 		}
@@ -103,9 +105,9 @@ func mergeRetention(replaced *replacedState, txn *entryTxn) error {
 }
 
 func checkRestoredPolicy(
-	state retention.Tenant, tenant *consent.Tenant, current *consent.Policy,
+	state retention.Tenant, tenant *policy.Tenant, current *policy.Policy,
 ) error {
-	conflict, ok := errors.AsType[*consent.PolicyError](state.CheckPolicy(tenant, nil, current))
+	conflict, ok := errors.AsType[*policy.Error](state.CheckPolicy(tenant, nil, current))
 	if !ok {
 		return nil
 	}

@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules"
 )
 
 // maxDeletedKeys limits point deletions per subject and key type. Above the limit, retention skips
@@ -20,12 +20,12 @@ const maxDeletedKeys = MaxUntestedEvents
 // deletedSubject collects the ledger keys of a candidate for deletion.
 type deletedSubject struct {
 	key    Key
-	record consent.Record // the record that checks use
+	record rules.Record // the record that checks use
 
 	keys     [][]byte // ledger keys, including import and expiry index entries
 	prefixes [][]byte // prefixes with more than maxDeletedKeys keys
 
-	// isPlain is set if the history has no effect beyond what consent.Footprint reads from the
+	// isPlain is set if the history has no effect beyond what rules.Footprint reads from the
 	// record. The record alone then determines whether the subject may be deleted.
 	isPlain bool
 	// hasUndatedConsent is set if the history contains a consent that was imported without a date.
@@ -85,7 +85,7 @@ func (r *deletionReader) close() (err error) {
 }
 
 // read collects the ledger keys of an existing subject.
-func (r *deletionReader) read(key Key, record consent.Record) (*deletedSubject, error) {
+func (r *deletionReader) read(key Key, record rules.Record) (*deletedSubject, error) {
 	s := &deletedSubject{
 		key:     key,
 		record:  record,

@@ -7,7 +7,11 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -28,11 +32,11 @@ func plainHistories() []subjectHistory {
 			f.writeNew(key, given)
 		}},
 		{"a refusal", "er", func(f *retentionFeeder, key Key) {
-			f.writeNew(key, event(consent.Refused, 0, "ads"))
+			f.writeNew(key, eventAt(event.Refused, 0, "ads"))
 		}},
 		{"a withdrawn consent", "er", func(f *retentionFeeder, key Key) {
 			f.give(key)
-			f.writeNew(key, event(consent.Withdrawn, 0, "ads"))
+			f.writeNew(key, eventAt(event.Withdrawn, 0, "ads"))
 		}},
 		{"a consent from a clock that is ahead", "ehr", func(f *retentionFeeder, key Key) {
 			f.writeNew(key, granted(f.stamp+minute, "ads"))
@@ -44,20 +48,20 @@ func plainHistories() []subjectHistory {
 		}},
 		{"an undone refusal", "egr", func(f *retentionFeeder, key Key) {
 			number := f.beginImport()
-			f.mustApply(f.importRows(number, key, event(consent.Refused, f.stamp, "ads")))
+			f.mustApply(f.importRows(number, key, eventAt(event.Refused, f.stamp, "ads")))
 			f.undoImport(number)
 			f.give(key)
 		}},
 		{"a summarized history", "er", func(f *retentionFeeder, key Key) {
 			f.writeMany(key, 2*f.store.options.minSummarized)
-			f.writeNew(key, event(consent.Withdrawn, 0, "ads"))
+			f.writeNew(key, eventAt(event.Withdrawn, 0, "ads"))
 		}},
 	}
 }
 
 // keptHistories returns histories that only a purge deletes.
 func keptHistories() []subjectHistory {
-	withConsent := func(more consent.Event) func(*retentionFeeder, Key) {
+	withConsent := func(more event.Event) func(*retentionFeeder, Key) {
 		return func(f *retentionFeeder, key Key) {
 			f.give(key)
 			f.writeNew(key, more)
@@ -69,23 +73,23 @@ func keptHistories() []subjectHistory {
 	}
 
 	return []subjectHistory{
-		{"an objection", "er", withConsent(event(consent.Objected, 0, "stats"))},
-		{"a suppression", "er", withConsent(event(consent.Suppressed, 0))},
-		{"a withdrawal of everything", "er", withConsent(event(consent.Withdrawn, 0))},
+		{"an objection", "er", withConsent(eventAt(event.Objected, 0, "stats"))},
+		{"a suppression", "er", withConsent(eventAt(event.Suppressed, 0))},
+		{"a withdrawal of everything", "er", withConsent(eventAt(event.Withdrawn, 0))},
 		{"another permission", "er", withConsent(granted(0, "calls/phone"))},
-		{"an erasure", "ehr", withConsent(event(consent.Erased, 0))},
+		{"an erasure", "ehr", withConsent(eventAt(event.Erased, 0))},
 		{"an undated consent", "eru", (*retentionFeeder).importUndated},
 		{"an undated consent after a refusal", "eru", func(f *retentionFeeder, key Key) {
-			f.writeNew(key, event(consent.Refused, 0, "ads"))
+			f.writeNew(key, eventAt(event.Refused, 0, "ads"))
 			f.importUndated(key)
 		}},
 		{"a link", "eor", link},
 		{"a former link", "eor", func(f *retentionFeeder, key Key) {
 			link(f, key)
-			f.writeNew(key, event(consent.Unlinked, 0))
+			f.writeNew(key, eventAt(event.Unlinked, 0))
 		}},
 		{"a retracted objection", "er", func(f *retentionFeeder, key Key) {
-			objection := event(consent.Objected, f.stamp, "stats")
+			objection := eventAt(event.Objected, f.stamp, "stats")
 			withConsent(objection)(f, key)
 			f.writeNew(key, retractionOf(0, objection))
 		}},
@@ -97,7 +101,7 @@ func keptHistories() []subjectHistory {
 			number := f.beginImport()
 			f.mustApply(f.importRows(number, key, granted(f.stamp, "ads")))
 			f.undoImport(number)
-			f.writeNew(key, event(consent.Refused, 0, "ads"))
+			f.writeNew(key, eventAt(event.Refused, 0, "ads"))
 		}},
 	}
 }
@@ -116,7 +120,7 @@ func (f *retentionFeeder) retainProof(key Key) {
 	f.tb.Helper()
 	number := f.beginImport()
 	f.mustApply(f.importRows(number, key, granted(f.stamp, "calls/phone")))
-	f.writeNew(key, event(consent.Used, 0, "calls/phone"))
+	f.writeNew(key, eventAt(event.Used, 0, "calls/phone"))
 	f.undoImport(number)
 }
 
@@ -124,9 +128,9 @@ func (f *retentionFeeder) retainProof(key Key) {
 func (f *retentionFeeder) writeMany(key Key, count int) {
 	f.tb.Helper()
 	f.stamp += hour
-	events := make([]consent.Event, count)
+	events := make([]event.Event, count)
 	for i := range events {
-		events[i] = event(consent.Withdrawn, f.stamp-hour/2+consent.Time(i), "ads")
+		events[i] = eventAt(event.Withdrawn, f.stamp-hour/2+consent.Time(i), "ads")
 	}
 	f.writeNew(key, events...)
 }
@@ -195,7 +199,7 @@ func TestUndoAfterRetention(t *testing.T) {
 	deleted, kept := nthKey(1), nthKey(2)
 	number := f.beginImport()
 	f.mustApply(f.importRows(number, deleted, granted(f.stamp, "ads")))
-	f.mustApply(f.importRows(number, kept, event(consent.Objected, f.stamp, "stats")))
+	f.mustApply(f.importRows(number, kept, eventAt(event.Objected, f.stamp, "stats")))
 	f.age()
 	f.deleteExpired()
 
@@ -215,7 +219,7 @@ func TestUndoAfterRetention(t *testing.T) {
 func TestDeletionYieldsToLaterCommands(t *testing.T) {
 	t.Parallel()
 	anna := nthKey(1)
-	policy := func(document string) func(*retentionFeeder) Command {
+	pol := func(document string) func(*retentionFeeder) Command {
 		return func(f *retentionFeeder) Command {
 			return Command{Policy: &PolicyCommand{
 				Tenant: testTenant, RequestID: f.id(), Document: []byte(document),
@@ -225,10 +229,10 @@ func TestDeletionYieldsToLaterCommands(t *testing.T) {
 
 	for name, makeCommand := range map[string]func(*retentionFeeder) Command{
 		"a withdrawal": func(f *retentionFeeder) Command {
-			return f.command(anna, event(consent.Withdrawn, 0, "ads"))
+			return f.command(anna, eventAt(event.Withdrawn, 0, "ads"))
 		},
 		"an old objection": func(f *retentionFeeder) Command {
-			return f.command(anna, event(consent.Objected, firstStamp, "stats"))
+			return f.command(anna, eventAt(event.Objected, firstStamp, "stats"))
 		},
 		"an old link": func(f *retentionFeeder) Command {
 			return f.linked(firstStamp, nthKey(2), anna)
@@ -238,8 +242,8 @@ func TestDeletionYieldsToLaterCommands(t *testing.T) {
 				Tenant: testTenant, Number: f.newestImport(), Subjects: []Key{anna},
 			}}
 		},
-		"a policy without the key": policy(keepingPolicy),
-		"any other policy":         policy(forgettingPolicy + "# a comment\n"),
+		"a policy without the key": pol(keepingPolicy),
+		"any other policy":         pol(forgettingPolicy + "# a comment\n"),
 		"a restore": func(f *retentionFeeder) Command {
 			return Command{Restore: &RestoreCommand{
 				Epoch: restoredEpoch, Replace: true, Piece: snapshotOf(f.tb, f.store),
@@ -311,7 +315,7 @@ func TestDeletionIsAnnouncedToCaches(t *testing.T) {
 	before := f.store.Head().Revision
 	f.deleteExpired()
 	changes, err := f.store.Changes(before, 10, nil)
-	want := []consent.ChangedSubject{{Tenant: f.tenant().Number, Bucket: anna.Bucket()}}
+	want := []backend.ChangedSubject{{Tenant: f.tenant().Number, Bucket: anna.Bucket()}}
 	if err != nil || !slices.Equal(changes.Subjects, want) {
 		t.Errorf("Changes() = %v, %v, want %v", changes.Subjects, err, want)
 	}
@@ -371,7 +375,7 @@ func TestPastOfDeletedIDsIsUnknown(t *testing.T) {
 	deleted, returned, kept, stranger := nthKey(1), nthKey(2), nthKey(3), nthKey(4)
 	f.give(deleted)
 	f.give(returned)
-	early := f.writeNew(kept, event(consent.Objected, 0, "stats"))
+	early := f.writeNew(kept, eventAt(event.Objected, 0, "stats"))
 	if err := f.store.CheckPastKnown(f.tenant(), []Key{stranger}, early); err != nil {
 		t.Errorf("CheckPastKnown() before any deletion = %v, want nil", err)
 	}
@@ -379,7 +383,7 @@ func TestPastOfDeletedIDsIsUnknown(t *testing.T) {
 	f.age()
 	f.deleteExpired()
 	deletedAt := f.stamp
-	f.writeNew(returned, event(consent.Refused, firstStamp, "ads"))
+	f.writeNew(returned, eventAt(event.Refused, firstStamp, "ads"))
 
 	for _, tt := range []struct {
 		name string
@@ -403,14 +407,14 @@ func TestPastOfDeletedIDsIsUnknown(t *testing.T) {
 func TestPolicyThatNeedsDeletedRecordsChangesNothing(t *testing.T) {
 	t.Parallel()
 	f := newRetentionFeeder(t)
-	f.writeNew(nthKey(1), event(consent.Refused, 0, "ads"))
+	f.writeNew(nthKey(1), eventAt(event.Refused, 0, "ads"))
 	f.age()
 	f.deleteExpired()
 
 	// The policy restrictions still apply after forget_after is removed.
 	f.mustPutPolicy([]byte(keepingPolicy), "")
 	document := []byte(keepingPolicy + "    proof_required: false\n  newer: {bases: [consent]}\n")
-	parsed, err := consent.ParsePolicy(document)
+	parsed, err := rules.ParsePolicy(document)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -418,7 +422,7 @@ func TestPolicyThatNeedsDeletedRecordsChangesNothing(t *testing.T) {
 	predicted := f.store.CheckPolicy(testTenant, parsed, document)
 	refused := f.putPolicy(document, "").Err
 
-	if _, ok := errors.AsType[*consent.PolicyError](refused); !ok || predicted == nil ||
+	if _, ok := errors.AsType[*policy.Error](refused); !ok || predicted == nil ||
 		predicted.Error() != refused.Error() {
 		t.Errorf("putPolicy() = %v, CheckPolicy() = %v, want the same PolicyError",
 			refused, predicted)
@@ -449,7 +453,7 @@ func TestNoRetentionStateWithoutForgetAfter(t *testing.T) {
 	if plan := f.store.RetentionPlan(); len(plan.Policies) > 0 {
 		t.Errorf("RetentionPlan() = %+v, want no policies", plan)
 	}
-	checkEffects(t, f.write(nthKey(2), granted(0, "ads")), consent.Applied)
+	checkEffects(t, f.write(nthKey(2), granted(0, "ads")), event.Applied)
 	f.checkReplicas()
 }
 
@@ -462,7 +466,7 @@ func TestRestoreKeepsWhatRetentionDeleted(t *testing.T) {
 	anna := nthKey(1)
 	f.give(anna)
 	backup := snapshotOf(t, f.store)
-	f.writeNew(anna, event(consent.Withdrawn, 0, "ads"))
+	f.writeNew(anna, eventAt(event.Withdrawn, 0, "ads"))
 	f.age()
 	f.deleteExpired()
 	f.mustPutPolicy([]byte(keepingPolicy), "")
@@ -498,7 +502,7 @@ func TestRestoreKeepsWhatRetentionDeleted(t *testing.T) {
 func TestRestoreRefusesPolicyThatNeedsDeletedRecords(t *testing.T) {
 	t.Parallel()
 	f := newRetentionFeeder(t)
-	f.writeNew(nthKey(1), event(consent.Refused, 0, "ads"))
+	f.writeNew(nthKey(1), eventAt(event.Refused, 0, "ads"))
 	f.age()
 	f.deleteExpired()
 

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/store/internal/recordmem"
 )
 
@@ -12,7 +14,7 @@ import (
 // polled periodically, even while other tenants' records are skipped. The result is the sampling
 // probability, in (0, 1].
 func (s *Store) SampleRecords(
-	tenant *consent.Tenant, shouldStop func() bool, f func(consent.Record) error,
+	tenant *policy.Tenant, shouldStop func() bool, f func(rules.Record) error,
 ) (fraction float64, err error) {
 	st := s.state.Load()
 	if st.head.Load().Revision.Epoch != tenant.Epoch {
@@ -33,7 +35,7 @@ func (s *Store) SampleRecords(
 		}
 		previous = position
 
-		if record := consent.Record(words); record.Tenant() == tenant.Number {
+		if record := rules.Record(words); record.Tenant() == tenant.Number {
 			err = f(record)
 		}
 		return err == nil

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 )
 
 func TestSampleRecords(t *testing.T) {
@@ -21,7 +21,7 @@ func TestSampleRecords(t *testing.T) {
 		t.Helper()
 		shouldStop := func() bool { steps--; return steps < 0 }
 		fraction, err := f.store.SampleRecords(f.store.Head().Tenants[tenant], shouldStop,
-			func(consent.Record) error { records++; return nil })
+			func(rules.Record) error { records++; return nil })
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -3,15 +3,14 @@ package store
 import (
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/test/testrapid"
-
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 )
 
 // fullyMerged returns the served record of an id as if all its links had changed.
-func (f *feeder) fullyMerged(key Key) consent.Record {
+func (f *feeder) fullyMerged(key Key) rules.Record {
 	f.tb.Helper()
 	txn, head, err := f.store.beginPreview(f.stamp)
 	if err != nil {

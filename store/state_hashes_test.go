@@ -6,11 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/randomlog"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/google/go-cmp/cmp"
 )
 
 var (
@@ -30,7 +29,7 @@ func TestStateOfRandomLogs(t *testing.T) {
 
 	var got []string
 	for seed := range *hashedLogs {
-		lines, err := randomlog.Hashes(consent.NewestRules, seed, nil)
+		lines, err := randomlog.Hashes(version.NewestRules, seed, nil)
 		if err != nil {
 			t.Fatalf("Hashes(seed %d): %v", seed, err)
 		}

@@ -8,31 +8,33 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/foldrules"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 )
 
 // summaryBuilder summarizes a history event by event, so that a long history takes little memory.
 type summaryBuilder struct {
 	historySummary
 	key       Key
-	record    consent.Record  // the fold of the events so far
-	newest    []consent.Event // events with the latest timestamp folded so far
-	next      []byte          // ledger key at which reading resumes
-	retracted map[consent.EventID]bool
+	record    rules.Record  // the fold of the events so far
+	newest    []event.Event // events with the latest timestamp folded so far
+	next      []byte        // ledger key at which reading resumes
+	retracted map[event.ID]bool
 }
 
 // newSummaryBuilder returns a builder at the start of a history. It reads the retractions first,
 // because they follow their targets.
 func newSummaryBuilder(events *eventReader, key Key) *summaryBuilder {
 	b := &summaryBuilder{
-		historySummary: historySummary{entries: map[Key]consent.SummaryEntry{}},
+		historySummary: historySummary{entries: map[Key]rules.SummaryEntry{}},
 		key:            key,
 		next:           subjectPrefix(nil, key),
-		retracted:      map[consent.EventID]bool{},
+		retracted:      map[event.ID]bool{},
 	}
 
 	retractions := events.plainEvents(events.eventsOfKind(key, isRetraction))
-	retractedBy := consent.Retractions(retractions)
+	retractedBy := rules.Retractions(retractions)
 	for i := range retractions {
 		// A retracted retraction has no effect.
 		if retractedBy[i] < 0 {
@@ -44,12 +46,12 @@ func newSummaryBuilder(events *eventReader, key Key) *summaryBuilder {
 
 // loadOrSummarize prepares a subject for an event that needs the history. It loads a short history,
 // and summarizes a long one.
-func (z summarizer) loadOrSummarize(event *consent.Event, foldCtx consent.FoldContext) {
+func (z summarizer) loadOrSummarize(ev *event.Event, foldCtx rules.FoldContext) {
 	txn, key, s := z.txn, z.key, z.subject
 
 	// An out-of-order event that may grant a permission can't be folded from a summary.
-	mayAllow := event.Kind != consent.Used && !event.IsDenial()
-	isLate := event.OccurredAt < s.record.Newest()
+	mayAllow := ev.Kind != event.Used && !ev.IsDenial()
+	isLate := ev.OccurredAt < s.record.Newest()
 	if s.loaded || s.summary != nil || (isLate && mayAllow) {
 		return
 	}
@@ -72,7 +74,7 @@ func (z summarizer) loadOrSummarize(event *consent.Event, foldCtx consent.FoldCo
 	}
 
 	// A summary that the event can't use would take the budget that the refold needs.
-	if isLate && event.IsDenial() && z.isNewBeforeConsent(event.OccurredAt) {
+	if isLate && ev.IsDenial() && z.isNewBeforeConsent(ev.OccurredAt) {
 		return
 	}
 
@@ -104,7 +106,7 @@ func (z summarizer) isNewBeforeConsent(at consent.Time) (found bool) {
 		return false
 	}
 
-	isConsent := func(kind consent.EventKind) bool { return kind == consent.Granted }
+	isConsent := func(kind event.Kind) bool { return kind == event.Granted }
 	events.eachEventFrom(z.key, at, isConsent, func(storedEvent) error {
 		found = true
 		return errStop
@@ -116,7 +118,7 @@ func (z summarizer) isNewBeforeConsent(at consent.Time) (found bool) {
 // events in txn. ok is false if the history can't be summarized, as after an erasure. more is true
 // if events remain.
 func (b *summaryBuilder) read(
-	txn *entryTxn, s *pendingSubject, foldCtx consent.FoldContext, limit int,
+	txn *entryTxn, s *pendingSubject, foldCtx rules.FoldContext, limit int,
 ) (ok, more bool) {
 	ok = true
 	entryChanges := s.changes // saved now, because markStamped below may append to it
@@ -147,51 +149,51 @@ func (b *summaryBuilder) read(
 // add adds the next event to the summary, and reports whether it succeeded. changes holds earlier
 // events that aren't in the ledger yet.
 func (b *summaryBuilder) add(
-	txn *entryTxn, changes []eventChange, event *consent.Event, foldCtx consent.FoldContext,
+	txn *entryTxn, changes []eventChange, ev *event.Event, foldCtx rules.FoldContext,
 ) bool {
 	// Events must be in time order, and the rules must not change during the build.
 	wasRefolded := len(b.record) > 0 && b.record.FoldedBy() != foldCtx.Rules
-	if event.OccurredAt < b.record.Newest() || wasRefolded {
+	if ev.OccurredAt < b.record.Newest() || wasRefolded {
 		return false
 	}
-	if event.OccurredAt > b.record.Newest() {
+	if ev.OccurredAt > b.record.Newest() {
 		b.newest = b.newest[:0]
 	}
 
 	// Give up on a retraction that newSummaryBuilder didn't account for, because its target may
 	// already be folded.
-	retracts := event.Kind == consent.Retracted
-	if retracts && !b.retracted[event.Retraction.Of] {
+	retracts := ev.Kind == event.Retracted
+	if retracts && !b.retracted[ev.Retraction.Of] {
 		return false
 	}
 
 	pseudonyms := txn.state.pseudonyms
-	entries := pseudonyms.entriesOf(event, b.entries)
+	entries := pseudonyms.entriesOf(ev, b.entries)
 
 	// A retraction and its target cancel out, so fold both as no-ops.
-	if retracts || (len(b.retracted) > 0 && b.retracted[event.ID()]) {
+	if retracts || (len(b.retracted) > 0 && b.retracted[ev.ID()]) {
 		// Retracting a link may restore the one it replaced. Detecting that needs the full history:
 		// see consent/fold_links.go.
-		if event.Replaces != 0 {
+		if ev.Replaces != 0 {
 			return false
 		}
 
-		b.record = consent.FoldRetracted(b.record, *event, foldCtx, entries)
-		b.newest = append(b.newest, *event)
+		b.record = rules.FoldRetracted(b.record, *ev, foldCtx, entries)
+		b.newest = append(b.newest, *ev)
 		pseudonyms.putEntries(b.entries, entries)
 		return true
 	}
 
-	eventsAt := func(at consent.Time) []consent.Event {
-		if at == event.OccurredAt {
+	eventsAt := func(at consent.Time) []event.Event {
+		if at == ev.OccurredAt {
 			return b.newest // the ledger would also return events that b hasn't reached yet
 		}
 		return txn.plainEvents(txn.eventsAt(b.key, changes, at))
 	}
-	record, _, originalAt, ok := consent.FoldWithSummary(
-		b.record, *event, foldCtx, entries, eventsAt)
+	record, _, originalAt, ok := rules.FoldWithSummary(
+		b.record, *ev, foldCtx, entries, eventsAt)
 	b.record = record
-	b.newest = append(b.newest, *event)
+	b.newest = append(b.newest, *ev)
 	pseudonyms.putEntries(b.entries, entries)
 
 	// Give up if FoldWithSummary dropped the event as an exact replay. The event is in the history,
@@ -311,7 +313,7 @@ func (s *Store) buildStep(st *state, builder *summaryBuilder, isFirst bool) (mor
 	// folded under a rules version that is no longer supported.
 	ok := false
 	needsSummary := tenant != nil && subject.summary == nil
-	hasKnownRules := subject.record.FoldedBy() >= foldrules.Oldest
+	hasKnownRules := subject.record.FoldedBy() >= version.OldestFold
 	if needsSummary && hasKnownRules && !txn.hasHashes(key, subject) {
 		foldCtx := txn.foldContext(key, subject, tenant)
 		ok, more = builder.read(txn, subject, foldCtx, summarizedAtOnce)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -33,7 +34,7 @@ func TestSummaryOfGrownHistory(t *testing.T) {
 		if l.store.state.Load().histories.summaries[nthKey(1)] != nil {
 			break
 		}
-		batch := make([]consent.Event, 999)
+		batch := make([]event.Event, 999)
 		for i := range batch {
 			batch[i] = historyKinds["withdrawals in turns"](i, l.stamp+1+consent.Time(i))
 		}
@@ -46,17 +47,17 @@ func TestBuildSummaries(t *testing.T) {
 	testlong.Skip(t)
 	f := newFeeder(t, openStore(t, Options{Dir: t.TempDir()}))
 	f.mustPutPolicy(shopPolicy(t, 1), "")
-	next := func(i int) consent.Event {
+	next := func(i int) event.Event {
 		at := f.stamp + 1 + consent.Time(i)
 		if i%500 > 0 { // keep consents rare: released versions read the full history for each
-			return event(consent.Withdrawn, at, []string{"newsletter/email", "newsletter/sms"}[i%2])
+			return eventAt(event.Withdrawn, at, []string{"newsletter/email", "newsletter/sms"}[i%2])
 		}
 		e := granted(at, "newsletter/email")
 		e.Evidence.Reference = fmt.Sprint("form-", at)
 		return e
 	}
 	for range MaxUntestedEvents / 500 {
-		events := make([]consent.Event, 500)
+		events := make([]event.Event, 500)
 		for i := range events {
 			events[i] = next(i)
 		}
@@ -68,13 +69,13 @@ func TestBuildSummaries(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name            string
-		between         *consent.Event
+		between         *event.Event
 		isKnown, goesOn bool
 	}{
 		{"quiet", nil, true, true},
 		{"further event", new(next(1)), true, true},
 		{"event that takes over the build", new(form(1, 0)), true, false},
-		{"late event", new(granted(consent.MinTime, "newsletter/email")), false, false},
+		{"late event", new(granted(event.MinTime, "newsletter/email")), false, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			st := f.store.state.Load()

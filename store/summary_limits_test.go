@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -13,18 +15,18 @@ import (
 const tooLongToFold = maxCost/(costScanned+costLoaded+costFolded) + 1
 
 // fromCRM returns an event with source "crm" and no timestamp.
-func fromCRM(kind consent.EventKind, reference string, permissions ...string) consent.Event {
-	e := event(kind, 0, permissions...)
-	e.Evidence = consent.Evidence{Source: "crm", Reference: reference}
+func fromCRM(kind event.Kind, reference string, permissions ...string) event.Event {
+	e := eventAt(kind, 0, permissions...)
+	e.Evidence = event.Evidence{Source: "crm", Reference: reference}
 	return e
 }
 
 // addUses appends count Used events, which have no proof reference.
 func (l *longID) addUses(count int) {
 	for ; count > 0; count -= 999 {
-		uses := make([]consent.Event, min(count, 999))
+		uses := make([]event.Event, min(count, 999))
 		for i := range uses {
-			uses[i] = event(consent.Used, l.stamp+1+consent.Time(i), "newsletter/email")
+			uses[i] = eventAt(event.Used, l.stamp+1+consent.Time(i), "newsletter/email")
 		}
 		l.mustApply(l.command(nthKey(1), uses...))
 	}
@@ -42,7 +44,7 @@ func (l *longID) mustSummarize() {
 
 // checkAccepted checks that the leader proposes the events without rejecting them or dropping their
 // timestamps.
-func (l *longID) checkAccepted(name string, events ...consent.Event) {
+func (l *longID) checkAccepted(name string, events ...event.Event) {
 	l.tb.Helper()
 	sent := l.command(nthKey(1), events...)
 	switch proposed, err := l.limit(sent); {
@@ -60,16 +62,16 @@ func TestWritesThatNeedSummaries(t *testing.T) {
 	t.Parallel()
 	const email, post = "newsletter/email", "newsletter/post"
 
-	sync := fromCRM(consent.AttributesSet, "")
+	sync := fromCRM(event.AttributesSet, "")
 	sync.Attributes.ContractActive = new(true)
-	revocation := fromCRM(consent.ObjectionLifted, "", post)
-	listed := fromCRM(consent.Refused, "", post)
+	revocation := fromCRM(event.ObjectionLifted, "", post)
+	listed := fromCRM(event.Refused, "", post)
 	listed.Undated = true
 	fromOtherSource := granted(0, email)
 	fromOtherSource.Evidence.Source = "crm"
 
 	l := newLongID(t, Options{}, "uses", 0, 0)
-	for _, e := range []consent.Event{listed, sync, revocation} {
+	for _, e := range []event.Event{listed, sync, revocation} {
 		l.mustApply(l.command(nthKey(1), e))
 	}
 	l.addUses(tooLongToFold)
@@ -83,18 +85,18 @@ func TestWritesThatNeedSummaries(t *testing.T) {
 		t.Fatalf("limit(backdated consent) = %v, want %v", err, consent.ErrLongHistory)
 	}
 
-	for name, e := range map[string]consent.Event{
+	for name, e := range map[string]event.Event{
 		"a new consent":               form(1, 0),
-		"a confirmation":              fromCRM(consent.Confirmed, "form-1", email),
-		"a use of a submission":       fromCRM(consent.Used, "form-1", email),
+		"a confirmation":              fromCRM(event.Confirmed, "form-1", email),
+		"a use of a submission":       fromCRM(event.Used, "form-1", email),
 		"an exact replay":             granted(0, email),
 		"a replay by another source":  fromOtherSource,
 		"an opt-out from an old list": listed,
 		"a nightly sync":              sync,
 		"a nightly revocation":        revocation,
-		"a first proof":               fromCRM(consent.EvidenceAdded, "scan-1", email),
-		"a late opt-out":              event(consent.Withdrawn, late, email),
-		"a late use":                  event(consent.Used, late, post),
+		"a first proof":               fromCRM(event.EvidenceAdded, "scan-1", email),
+		"a late opt-out":              eventAt(event.Withdrawn, late, email),
+		"a late use":                  eventAt(event.Used, late, post),
 	} {
 		l.checkAccepted(name, e)
 	}
@@ -103,7 +105,7 @@ func TestWritesThatNeedSummaries(t *testing.T) {
 	l.mustApply(longCommands["link"](l))
 	l.checkAccepted("a consent dated before the last login", form(1, l.stamp-1))
 
-	mistake := event(consent.Restricted, l.stamp+1)
+	mistake := eventAt(event.Restricted, l.stamp+1)
 	l.mustApply(l.command(nthKey(1), mistake))
 	l.mustApply(l.command(nthKey(1), retractionOf(0, mistake)))
 	l.mustSummarize()
@@ -116,7 +118,7 @@ func TestWritesThatNeedSummaries(t *testing.T) {
 func TestSummaryOfLoadedHistory(t *testing.T) {
 	t.Parallel()
 	l := newLongID(t, Options{}, "uses", 0, 0)
-	unidentified := fromCRM(consent.Granted, "", "newsletter/post")
+	unidentified := fromCRM(event.Granted, "", "newsletter/post")
 	for notice := range uint32(2) {
 		unidentified.Evidence.NoticeVersion = notice
 		l.mustApply(l.command(nthKey(1), unidentified))
@@ -127,7 +129,7 @@ func TestSummaryOfLoadedHistory(t *testing.T) {
 		t.Fatal("buildSummary() produced a summary, want none for this history")
 	}
 
-	consents := make([]consent.Event, 100)
+	consents := make([]event.Event, 100)
 	for i := range consents {
 		consents[i] = form(i, 0)
 	}
@@ -137,7 +139,7 @@ func TestSummaryOfLoadedHistory(t *testing.T) {
 // BenchmarkSummaryCost reports the dry-run cost of reading and folding for one write, with and
 // without a summary. The cost is a deterministic count, so one iteration is enough.
 func BenchmarkSummaryCost(b *testing.B) {
-	sync := fromCRM(consent.AttributesSet, "")
+	sync := fromCRM(event.AttributesSet, "")
 	sync.Attributes.ContractActive = new(true)
 
 	for _, uses := range []int{100, 1000, 9000, 30_000, 40_000} {
@@ -161,9 +163,9 @@ func BenchmarkSummaryCost(b *testing.B) {
 }
 
 // costOf returns the dry-run cost of e, excluding the cost of writing the changes.
-func (l *longID) costOf(e consent.Event) float64 {
+func (l *longID) costOf(e event.Event) float64 {
 	l.tb.Helper()
-	txn, err := l.store.beginDryRun(l.stamp+second, consent.NewestRules)
+	txn, err := l.store.beginDryRun(l.stamp+second, version.NewestRules)
 	if err != nil {
 		l.tb.Fatal(err)
 	}

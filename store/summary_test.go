@@ -4,17 +4,18 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 func TestRestoreDatesReplaysInBackup(t *testing.T) {
 	t.Parallel()
 	anna := nthKey(1)
 	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
-	f.write(anna, event(consent.Restricted, firstStamp-hour))
-	f.write(anna, consent.Event{Kind: consent.Unrestricted, Evidence: consent.Evidence{Source: "crm"}})
+	f.write(anna, eventAt(event.Restricted, firstStamp-hour))
+	f.write(anna, event.Event{Kind: event.Unrestricted, Evidence: event.Evidence{Source: "crm"}})
 	backup := snapshotOf(t, f.store)
 
-	first := event(consent.Unrestricted, firstStamp-2*hour)
+	first := eventAt(event.Unrestricted, firstStamp-2*hour)
 	first.Evidence.Source = "crm"
 	f.write(anna, first)
 	f.replace(t, 1, backup)
@@ -32,45 +33,45 @@ func TestSummaryIsNotEnough(t *testing.T) {
 	const stock = "stock/email"
 	day := func(n consent.Time) consent.Time { return firstStamp + (n-10)*24*hour }
 
-	use := event(consent.Used, 0, stock)
+	use := eventAt(event.Used, 0, stock)
 	use.Evidence.Reference = "form-1"
 	unproven := granted(day(2), stock)
 	unproven.Evidence.Source = ""
 	preTicked := granted(day(3), stock)
-	preTicked.Evidence = consent.Evidence{Method: consent.MethodPreTicked, Reference: "form-2"}
+	preTicked.Evidence = event.Evidence{Method: event.MethodPreTicked, Reference: "form-2"}
 	fromOtherSource := granted(0, stock)
 	fromOtherSource.Evidence.Source = "crm"
-	authorised := factsFrom("desk", day(3), consent.Attributes{GuardianAuthorised: new(true)})
-	link := event(consent.Linked, day(1))
+	authorised := factsFrom("desk", day(3), event.Attributes{GuardianAuthorised: new(true)})
+	link := eventAt(event.Linked, day(1))
 	link.Linked = linkEvents(0, nthKey(1), nthKey(2))[0].Event.Linked
-	revocation := event(consent.ObjectionLifted, 0, stock)
+	revocation := eventAt(event.ObjectionLifted, 0, stock)
 
-	for name, entries := range map[string][][]consent.Event{
+	for name, entries := range map[string][][]event.Event{
 		"a use names the earlier time of a form": {{granted(day(1), stock), unproven, preTicked}, {use}},
 		"a late invalidation reassigns an id": {
-			{link}, {event(consent.Unlinked, day(2))}, {event(consent.Invalidated, day(2)-second)},
+			{link}, {eventAt(event.Unlinked, day(2))}, {eventAt(event.Invalidated, day(2)-second)},
 		},
 		"a form of the former owner is replayed": {
-			{link}, {granted(day(2), stock), event(consent.Invalidated, day(3))},
-			{event(consent.Unlinked, day(3)+second)}, {fromOtherSource},
+			{link}, {granted(day(2), stock), eventAt(event.Invalidated, day(3))},
+			{eventAt(event.Unlinked, day(3)+second)}, {fromOtherSource},
 		},
 		"a late withdrawal precedes an authorisation": {
-			{authorised}, {granted(day(1), stock)}, {event(consent.Withdrawn, day(2), "news/email")},
-			{event(consent.Withdrawn, day(2)+hour, stock)},
+			{authorised}, {granted(day(1), stock)}, {eventAt(event.Withdrawn, day(2), "news/email")},
+			{eventAt(event.Withdrawn, day(2)+hour, stock)},
 		},
 		"an objection in the same write makes a revocation new": {
-			{event(consent.ObjectionLifted, day(1))},
-			{revocation, event(consent.Objected, day(2), stock)},
+			{eventAt(event.ObjectionLifted, day(1))},
+			{revocation, eventAt(event.Objected, day(2), stock)},
 		},
 		"a revocation has the time of the last of equal suppressions": {
-			{event(consent.Suppressed, day(1)), event(consent.Suppressed, day(2))},
-			{event(consent.Suppressed, day(3))}, {event(consent.Unsuppressed, day(3))},
+			{eventAt(event.Suppressed, day(1)), eventAt(event.Suppressed, day(2))},
+			{eventAt(event.Suppressed, day(3))}, {eventAt(event.Unsuppressed, day(3))},
 			{granted(day(1)-hour, stock)},
 		},
 		"only the middle of equal objections has arrived before a revocation": {
-			{event(consent.ObjectionLifted, day(1), stock)}, {event(consent.Objected, day(3), stock)},
-			{revocation}, {event(consent.Objected, day(2), stock)},
-			{event(consent.Objected, day(4), stock)},
+			{eventAt(event.ObjectionLifted, day(1), stock)}, {eventAt(event.Objected, day(3), stock)},
+			{revocation}, {eventAt(event.Objected, day(2), stock)},
+			{eventAt(event.Objected, day(4), stock)},
 			{granted(day(5), stock)},
 		},
 	} {

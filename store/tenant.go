@@ -6,20 +6,22 @@ import (
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // tenant returns the named tenant, including uncommitted changes. An unknown tenant is assigned the
 // next number, which isn't reserved until putTenant is called.
-func (txn *entryTxn) tenant(name string) consent.Tenant {
+func (txn *entryTxn) tenant(name string) policy.Tenant {
 	if t := cmp.Or(txn.tenants[name], txn.tenantsBefore[name]); t != nil {
 		return *t
 	}
-	return consent.Tenant{Name: name, Number: txn.nextTenant}
+	return policy.Tenant{Name: name, Number: txn.nextTenant}
 }
 
 // putTenant adds a new or changed tenant to the transaction.
-func (txn *entryTxn) putTenant(tenant consent.Tenant) {
+func (txn *entryTxn) putTenant(tenant policy.Tenant) {
 	if tenant.Number == txn.nextTenant {
 		txn.nextTenant++
 	}
@@ -28,23 +30,23 @@ func (txn *entryTxn) putTenant(tenant consent.Tenant) {
 
 // tenantWithNames returns a write's tenant with all of the write's names interned. It adds a new or
 // changed tenant to the transaction.
-func tenantWithNames(txn *entryTxn, write *WriteCommand) (consent.Tenant, error) {
+func tenantWithNames(txn *entryTxn, write *WriteCommand) (policy.Tenant, error) {
 	tenant := txn.tenant(write.Tenant)
-	if tenant.Number > consent.MaxTenant {
-		return consent.Tenant{}, ErrTooManyTenants
+	if tenant.Number > rules.MaxTenant {
+		return policy.Tenant{}, ErrTooManyTenants
 	}
 
 	namesBefore := tenant.Names
 	for i := range write.Events {
-		event := &write.Events[i].Event
-		names, err := tenant.Names.AddScope(event.Scope)
+		ev := &write.Events[i].Event
+		names, err := tenant.Names.AddScope(ev.Scope)
 		switch {
 		case err == nil:
 			tenant.Names = names
-		case event.IsDenial():
+		case ev.IsDenial():
 			// The name table is full. A blocking event is still written, and applies to everything.
 		default:
-			return consent.Tenant{}, err
+			return policy.Tenant{}, err
 		}
 	}
 
@@ -60,13 +62,13 @@ func tenantWithNames(txn *entryTxn, write *WriteCommand) (consent.Tenant, error)
 
 // tenantsAfter returns all tenants by name, including the entry's changes. The map and its tenants
 // are copy-on-write, because checks read them without a lock.
-func (txn *entryTxn) tenantsAfter() map[string]*consent.Tenant {
+func (txn *entryTxn) tenantsAfter() map[string]*policy.Tenant {
 	hasNewEpoch := txn.state.head.Load().Revision.Epoch != txn.meta.epoch
 	if len(txn.tenants) == 0 && !hasNewEpoch {
 		return txn.tenantsBefore
 	}
 
-	after := make(map[string]*consent.Tenant, len(txn.tenantsBefore)+len(txn.tenants))
+	after := make(map[string]*policy.Tenant, len(txn.tenantsBefore)+len(txn.tenants))
 	for name, tenant := range txn.tenantsBefore {
 		if hasNewEpoch {
 			tenant = new(*tenant)
@@ -82,8 +84,8 @@ func (txn *entryTxn) tenantsAfter() map[string]*consent.Tenant {
 }
 
 // tenantsByNumber returns the tenants, including the entry's changes, keyed by number.
-func (txn *entryTxn) tenantsByNumber() map[uint32]*consent.Tenant {
-	tenants := map[uint32]*consent.Tenant{}
+func (txn *entryTxn) tenantsByNumber() map[uint32]*policy.Tenant {
+	tenants := map[uint32]*policy.Tenant{}
 	for _, tenant := range txn.tenantsAfter() {
 		tenants[tenant.Number] = tenant
 	}
@@ -103,8 +105,8 @@ func (txn *entryTxn) writeTenants() {
 		}
 
 		for id := storedNames + 1; id <= tenant.Names.Len(); id++ {
-			kind, text := tenant.Names.Name(consent.NameID(id))
-			key := nameKey(nil, tenant.Number, consent.NameID(id))
+			kind, text := tenant.Names.Name(event.NameID(id))
+			key := nameKey(nil, tenant.Number, event.NameID(id))
 			txn.set(key, append([]byte{byte(kind)}, text...))
 		}
 	}
@@ -112,14 +114,14 @@ func (txn *entryTxn) writeTenants() {
 
 // readTenants returns all tenants by name, each with its names and its newest policy.
 func readTenants(
-	from pebble.Reader, epoch uint64, rules consent.RuleSet,
-) (map[string]*consent.Tenant, error) {
-	tenants := map[string]*consent.Tenant{}
+	from pebble.Reader, epoch uint64, ruleVersion rules.RuleSet,
+) (map[string]*policy.Tenant, error) {
+	tenants := map[string]*policy.Tenant{}
 	err := scanPrefix(from, []byte{prefixTenant}, func(key, value []byte) (err error) {
 		if len(key) != 1+4 {
 			return fmt.Errorf("%w: invalid tenant key %x", ErrLedger, key)
 		}
-		tenant := &consent.Tenant{
+		tenant := &policy.Tenant{
 			Name:   string(value),
 			Number: binary.BigEndian.Uint32(key[1:]),
 			Epoch:  epoch,
@@ -129,14 +131,14 @@ func readTenants(
 		if err := readNames(from, tenant); err != nil {
 			return err
 		}
-		tenant.Policy, err = readNewestPolicy(from, tenant, rules)
+		tenant.Policy, err = readNewestPolicy(from, tenant, ruleVersion)
 		return err
 	})
 	return tenants, err
 }
 
 // readNames interns a tenant's names in numeric order, so that each is assigned its stored number.
-func readNames(from pebble.Reader, tenant *consent.Tenant) error {
+func readNames(from pebble.Reader, tenant *policy.Tenant) error {
 	const numberBytes = 2
 	prefix := nameKey(nil, tenant.Number, 0)
 	prefix = prefix[:len(prefix)-numberBytes]
@@ -145,14 +147,14 @@ func readNames(from pebble.Reader, tenant *consent.Tenant) error {
 		if len(key) != len(prefix)+numberBytes || len(value) < 1 {
 			return fmt.Errorf("%w: invalid name entry %x", ErrLedger, key)
 		}
-		kind, text := consent.NameKind(value[0]), string(value[1:])
+		kind, text := event.NameKind(value[0]), string(value[1:])
 		names, err := tenant.Names.Add(kind, text)
 		if err != nil {
 			return fmt.Errorf("%w: invalid name entry %x: %w", ErrLedger, key, err)
 		}
 		tenant.Names = names
 
-		stored := consent.NameID(binary.BigEndian.Uint16(key[len(prefix):]))
+		stored := event.NameID(binary.BigEndian.Uint16(key[len(prefix):]))
 		if id := names.ID(kind, text); id != stored {
 			return fmt.Errorf("%w: name entry %x has unexpected id %d", ErrLedger, key, id)
 		}

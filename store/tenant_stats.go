@@ -7,6 +7,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // TenantStats counts a tenant's subjects and events, and what erasing all subjects would keep.
@@ -27,20 +30,20 @@ func (t *TenantStats) addEvidence(until consent.Time) {
 // addKeptByErasure counts the events in events[first:end] that an erasure would keep. The
 // surrounding events are only context.
 func (t *TenantStats) addKeptByErasure(
-	events []storedEvent, first, end int, policy *consent.Policy, now consent.Time,
+	events []storedEvent, first, end int, pol *policy.Policy, now consent.Time,
 ) {
-	history := make([]consent.Event, len(events))
+	history := make([]event.Event, len(events))
 	for i := range events {
 		history[i] = *events[i].event
 	}
 
 	// Simulate an erasure at the maximum timestamp, which covers every event.
-	erasure := consent.Event{Kind: consent.Erased, OccurredAt: consent.MaxTime}
-	effects := consent.ErasureEffects(history, erasure, policy)
+	erasure := event.Event{Kind: event.Erased, OccurredAt: event.MaxTime}
+	effects := rules.ErasureEffects(history, erasure, pol)
 
 	for i := first; i < end; i++ {
 		switch kind := history[i].Kind; {
-		case kind == consent.Linked || kind == consent.Unlinked:
+		case kind == event.Linked || kind == event.Unlinked:
 			// Links may also survive an erasure, but don't count as blocking events.
 		case effects[i].Folded:
 			t.Denials++
@@ -75,7 +78,7 @@ func (s *Store) AddTenantStats(
 		upper = firstRecordKey(last)
 	}
 
-	err = s.withTenant(tenant, func(st *state, t *consent.Tenant) error {
+	err = s.withTenant(tenant, func(st *state, t *policy.Tenant) error {
 		pinned := st.ledger.db.NewSnapshot()
 		defer pinned.Close() //nolint:errcheck // closing a snapshot never fails
 
@@ -132,7 +135,7 @@ func (c *tenantCounter) addPage(from pebble.Reader, lower, upper []byte) (next *
 			return err
 		}
 		last = decodeKey(key[1:])
-		if consent.Record(words).Tenant() != c.tenant {
+		if rules.Record(words).Tenant() != c.tenant {
 			return nil
 		}
 		return c.addSubject(last)
@@ -167,8 +170,8 @@ func (c *tenantCounter) addSubject(subject Key) error {
 func (s *Store) UnerasedSubjects(
 	tenant string, after *Key, limit int,
 ) (subjects []Key, next *Key, err error) {
-	err = s.withTenant(tenant, func(st *state, t *consent.Tenant) error {
-		next, err = scanRecords(st.ledger.db, after, func(key Key, record consent.Record) bool {
+	err = s.withTenant(tenant, func(st *state, t *policy.Tenant) error {
+		next, err = scanRecords(st.ledger.db, after, func(key Key, record rules.Record) bool {
 			if record.Tenant() == t.Number && record.ErasedAt() != record.Newest() {
 				subjects = append(subjects, key)
 			}

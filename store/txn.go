@@ -5,8 +5,12 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/foldrules"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/rules/version"
 )
 
 // entryTxn is the transaction of one log entry. It collects the entry's changes, and its reads
@@ -39,21 +43,21 @@ type entryTxn struct {
 	// It equals txn.now, except for events carried over by a restore.
 	recordedAt consent.Time
 
-	rules    consent.Rules            // the rules of the current command
-	ordinal  uint32                   // the next event's sequence number within the entry
-	retracts map[consent.EventID]bool // targets of the entry's retractions
+	rules    version.Rules     // the rules of the current command
+	ordinal  uint32            // the next event's sequence number within the entry
+	retracts map[event.ID]bool // targets of the entry's retractions
 
 	// These fields reflect the changes that the log entry has made so far.
 	meta          meta
 	agreement     Agreement
 	nextDue       consent.Time
 	learners      learners
-	tenantsBefore map[string]*consent.Tenant // all tenants before the entry, by name
-	tenants       map[string]*consent.Tenant // new or changed tenants, by name
-	nextTenant    uint32                     // the number for the next new tenant
-	policies      map[policyRef]consent.PolicyVersion
+	tenantsBefore map[string]*policy.Tenant // all tenants before the entry, by name
+	tenants       map[string]*policy.Tenant // new or changed tenants, by name
+	nextTenant    uint32                    // the number for the next new tenant
+	policies      map[policyRef]backend.PolicyVersion
 	outcomes      []executedRequest
-	outcomeAt     map[consent.RequestID]int // each request's index in txn.outcomes
+	outcomeAt     map[backend.RequestID]int // each request's index in txn.outcomes
 	subjects      map[Key]*pendingSubject
 	imports       map[uint64]*importState // imports by number; nil if the number is unknown
 	retention     retentionChanges
@@ -63,7 +67,7 @@ type entryTxn struct {
 	// Scratch space.
 	keyBuf, valueBuf []byte
 	wordBuf          []uint64
-	linkBuf          []consent.Event
+	linkBuf          []event.Event
 	recordBuf        Buffer
 }
 
@@ -92,18 +96,18 @@ func newEntryTxn(st *state, index uint64, times EntryTimes, clocked bool, comman
 		dueBy:      times.DueBy,
 		clocked:    clocked,
 		recordedAt: times.Now,
-		rules:      foldrules.Oldest,
+		rules:      version.OldestFold,
 
 		meta:          st.meta,
 		agreement:     st.agreement,
 		nextDue:       st.nextDue,
 		learners:      st.settings.Load().learners,
 		tenantsBefore: st.tenants(),
-		tenants:       map[string]*consent.Tenant{},
+		tenants:       map[string]*policy.Tenant{},
 		nextTenant:    uint32(len(st.tenants()) + 1),
-		policies:      map[policyRef]consent.PolicyVersion{},
+		policies:      map[policyRef]backend.PolicyVersion{},
 		outcomes:      make([]executedRequest, 0, commands),
-		outcomeAt:     make(map[consent.RequestID]int, commands),
+		outcomeAt:     make(map[backend.RequestID]int, commands),
 		subjects:      make(map[Key]*pendingSubject, commands),
 		imports:       map[uint64]*importState{},
 		retention:     retentionChanges{State: st.retention.Load()},
@@ -149,12 +153,12 @@ func (txn *entryTxn) subject(key Key) *pendingSubject {
 	}
 
 	// Treat a purged tenant's subject as absent, because its linked ids may already be deleted.
-	if txn.retention.IsPurged(consent.Record(words).Tenant()) {
+	if txn.retention.IsPurged(rules.Record(words).Tenant()) {
 		words = nil
 	}
 
 	// Copy the record out of recordBuf, which is reused. Larger records are already allocated.
-	record := consent.Record(slices.Clip(words))
+	record := rules.Record(slices.Clip(words))
 	if len(words) <= len(txn.recordBuf) {
 		from := len(txn.wordBuf)
 		txn.wordBuf = append(txn.wordBuf, words...)
@@ -178,9 +182,9 @@ func (txn *entryTxn) subject(key Key) *pendingSubject {
 
 // historyOf returns a subject's events of the given kinds, including this transaction's changes.
 func (txn *entryTxn) historyOf(
-	key Key, s *pendingSubject, kinds ...consent.EventKind,
+	key Key, s *pendingSubject, kinds ...event.Kind,
 ) []storedEvent {
-	isWanted := func(kind consent.EventKind) bool { return slices.Contains(kinds, kind) }
+	isWanted := func(kind event.Kind) bool { return slices.Contains(kinds, kind) }
 	all := s.history
 	if !s.loaded {
 		all = withChanges(txn.eventsOfKind(key, isWanted), s.changes)
@@ -192,7 +196,7 @@ func (txn *entryTxn) historyOf(
 // including the entry's changes. It visits the ledger's unchanged events in order until visit
 // returns false, and then all changed events.
 func (txn *entryTxn) eachEventAfterChanges(
-	key Key, from consent.Time, isWanted func(consent.EventKind) bool,
+	key Key, from consent.Time, isWanted func(event.Kind) bool,
 	visit func(*storedEvent) bool,
 ) {
 	changes := txn.subject(key).changes

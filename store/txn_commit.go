@@ -6,7 +6,9 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // commit writes the entry's changes to the ledger. It doesn't sync, because the entry can be
@@ -81,7 +83,7 @@ func (txn *entryTxn) writeHistory(key Key, s *pendingSubject) {
 // to the expiry index. Its value is non-empty, unlike those of the entries that expire retained
 // evidence.
 func (txn *entryTxn) eraseLater(from []byte) {
-	due := max(txn.dueBy-60*second, consent.MinTime) // in the past, so it is due at once
+	due := max(txn.dueBy-60*second, event.MinTime) // in the past, so it is due at once
 	txn.nextDue = min(txn.nextDue, due)
 	txn.set(dueKey(due, from), []byte{valueFormat})
 }
@@ -155,7 +157,7 @@ func (txn *entryTxn) publish() {
 	txn.publishRecords()
 	txn.retention.publishRecords(st, txn.index)
 
-	head := txn.meta.withBounds(consent.Head{
+	head := txn.meta.withBounds(backend.Head{
 		Revision: txn.revision(),
 		Stamp:    txn.stamp,
 		Now:      txn.now,
@@ -175,7 +177,7 @@ func (txn *entryTxn) publish() {
 
 	// Notify subscribers of new tenants and policies, but not of additions to a tenant's name
 	// table. An addition that affects the policy also replaces tenant.Policy: see
-	// consent.Policy.WithNames.
+	// policy.Policy.WithNames.
 	var changed []tenantChange
 	for name, tenant := range txn.tenants {
 		if old, found := txn.tenantsBefore[name]; !found || old.Policy != tenant.Policy {
@@ -208,7 +210,7 @@ func (txn *entryTxn) publishRecords() {
 }
 
 // replaceRecord stores a record in memory, and updates derived state such as the checksum.
-func (st *state) replaceRecord(key Key, before, record consent.Record) {
+func (st *state) replaceRecord(key Key, before, record rules.Record) {
 	// Save the old record for the pending restore, which compares the backup with the records as of
 	// its start.
 	if st.pendingRestore != nil {

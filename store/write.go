@@ -1,6 +1,9 @@
 package store
 
-import "github.com/consentd/consentd/consent"
+import (
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+)
 
 // applyWrite writes events, unless the same request has already written them.
 func applyWrite(txn *entryTxn, command *decodedCommand) Result {
@@ -54,13 +57,13 @@ func (w pendingWrite) isRestored() bool { return w.original != nil && w.original
 
 // writeEvents atomically folds a write's events into their subjects, and sets their timestamps. It
 // returns the effect of each event, or the reason for rejecting the write.
-func writeEvents(txn *entryTxn, write *WriteCommand) ([]consent.Effect, error) {
+func writeEvents(txn *entryTxn, write *WriteCommand) ([]event.Effect, error) {
 	return pendingWrite{WriteCommand: write}.apply(txn)
 }
 
 // apply implements writeEvents for both new and restored events. All validation happens before the
 // first event is folded.
-func (w pendingWrite) apply(txn *entryTxn) (_ []consent.Effect, err error) {
+func (w pendingWrite) apply(txn *entryTxn) (_ []event.Effect, err error) {
 	if err := txn.retention.checkName(w.Tenant); err != nil {
 		return nil, err
 	}

@@ -17,14 +17,16 @@ import (
 	"github.com/consentd/consentd/bench/internal/interleave"
 	"github.com/consentd/consentd/cache"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 // recordCache is a cache of records with a limited number of entries. It is safe for concurrent
 // use.
 type recordCache interface {
-	get(key [2]uint64) (consent.Record, bool)
-	put(key [2]uint64, r consent.Record)
+	get(key [2]uint64) (rules.Record, bool)
+	put(key [2]uint64, r rules.Record)
 	remove(key [2]uint64)
 	entries() int
 }
@@ -41,12 +43,12 @@ var caches = []struct {
 }
 
 type otterCache struct {
-	*otter.Cache[[2]uint64, consent.Record]
+	*otter.Cache[[2]uint64, rules.Record]
 }
 
 func newOtter(tb testing.TB, size int) recordCache {
 	tb.Helper()
-	c, err := otter.New(&otter.Options[[2]uint64, consent.Record]{MaximumSize: size})
+	c, err := otter.New(&otter.Options[[2]uint64, rules.Record]{MaximumSize: size})
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -54,18 +56,18 @@ func newOtter(tb testing.TB, size int) recordCache {
 	return otterCache{c}
 }
 
-func (o otterCache) get(key [2]uint64) (consent.Record, bool) { return o.GetIfPresent(key) }
-func (o otterCache) put(key [2]uint64, r consent.Record)      { o.Set(key, r) }
-func (o otterCache) remove(key [2]uint64)                     { o.Invalidate(key) }
-func (o otterCache) entries() int                             { return o.EstimatedSize() }
+func (o otterCache) get(key [2]uint64) (rules.Record, bool) { return o.GetIfPresent(key) }
+func (o otterCache) put(key [2]uint64, r rules.Record)      { o.Set(key, r) }
+func (o otterCache) remove(key [2]uint64)                   { o.Invalidate(key) }
+func (o otterCache) entries() int                           { return o.EstimatedSize() }
 
 type theineCache struct {
-	*theine.Cache[[2]uint64, consent.Record]
+	*theine.Cache[[2]uint64, rules.Record]
 }
 
 func newTheine(tb testing.TB, size int) recordCache {
 	tb.Helper()
-	c, err := theine.NewBuilder[[2]uint64, consent.Record](int64(size)).Build()
+	c, err := theine.NewBuilder[[2]uint64, rules.Record](int64(size)).Build()
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -73,19 +75,19 @@ func newTheine(tb testing.TB, size int) recordCache {
 	return theineCache{c}
 }
 
-func (c theineCache) get(key [2]uint64) (consent.Record, bool) { return c.Get(key) }
-func (c theineCache) put(key [2]uint64, r consent.Record)      { c.Set(key, r, 1) }
-func (c theineCache) remove(key [2]uint64)                     { c.Delete(key) }
-func (c theineCache) entries() int                             { return c.EstimatedSize() }
+func (c theineCache) get(key [2]uint64) (rules.Record, bool) { return c.Get(key) }
+func (c theineCache) put(key [2]uint64, r rules.Record)      { c.Set(key, r, 1) }
+func (c theineCache) remove(key [2]uint64)                   { c.Delete(key) }
+func (c theineCache) entries() int                           { return c.EstimatedSize() }
 
 // ristrettoCache uses only half of the key, because ristretto doesn't support 128-bit keys.
 type ristrettoCache struct {
-	*ristretto.Cache[uint64, consent.Record]
+	*ristretto.Cache[uint64, rules.Record]
 }
 
 func newRistretto(tb testing.TB, size int) recordCache {
 	tb.Helper()
-	c, err := ristretto.NewCache(&ristretto.Config[uint64, consent.Record]{
+	c, err := ristretto.NewCache(&ristretto.Config[uint64, rules.Record]{
 		NumCounters: int64(10 * size), MaxCost: int64(size), BufferItems: 64,
 		IgnoreInternalCost: true,
 	})
@@ -96,9 +98,9 @@ func newRistretto(tb testing.TB, size int) recordCache {
 	return ristrettoCache{c}
 }
 
-func (c ristrettoCache) get(key [2]uint64) (consent.Record, bool) { return c.Get(key[0]) }
-func (c ristrettoCache) put(key [2]uint64, r consent.Record)      { c.Set(key[0], r, 1) }
-func (c ristrettoCache) remove(key [2]uint64)                     { c.Del(key[0]) }
+func (c ristrettoCache) get(key [2]uint64) (rules.Record, bool) { return c.Get(key[0]) }
+func (c ristrettoCache) put(key [2]uint64, r rules.Record)      { c.Set(key[0], r, 1) }
+func (c ristrettoCache) remove(key [2]uint64)                   { c.Del(key[0]) }
 
 func (c ristrettoCache) entries() int {
 	c.Wait()
@@ -109,7 +111,7 @@ func (c ristrettoCache) entries() int {
 type shardedMap struct {
 	shards [256]struct {
 		sync.RWMutex
-		of map[[2]uint64]consent.Record
+		of map[[2]uint64]rules.Record
 		_  [32]byte // padding, so that the locks of two shards don't share a cache line
 	}
 	capacity int // entries in each shard
@@ -119,12 +121,12 @@ func newShardedMap(_ testing.TB, size int) recordCache {
 	m := new(shardedMap)
 	m.capacity = max(1, size/len(m.shards))
 	for i := range m.shards {
-		m.shards[i].of = map[[2]uint64]consent.Record{}
+		m.shards[i].of = map[[2]uint64]rules.Record{}
 	}
 	return m
 }
 
-func (m *shardedMap) get(key [2]uint64) (consent.Record, bool) {
+func (m *shardedMap) get(key [2]uint64) (rules.Record, bool) {
 	s := &m.shards[key[1]%uint64(len(m.shards))]
 	s.RLock()
 	defer s.RUnlock()
@@ -132,7 +134,7 @@ func (m *shardedMap) get(key [2]uint64) (consent.Record, bool) {
 	return r, held
 }
 
-func (m *shardedMap) put(key [2]uint64, r consent.Record) {
+func (m *shardedMap) put(key [2]uint64, r rules.Record) {
 	s := &m.shards[key[1]%uint64(len(m.shards))]
 	s.Lock()
 	defer s.Unlock()
@@ -221,10 +223,10 @@ func hitsOf(tb testing.TB, c recordCache) interleave.Side {
 }
 
 // answerRecord returns a record of the same size as recordOf. Its first word is 0 if n is even.
-func answerRecord(n int) consent.Record { return consent.Record{uint64(n % 2), 2, 3, 4, 5, 6} }
+func answerRecord(n int) rules.Record { return rules.Record{uint64(n % 2), 2, 3, 4, 5, 6} }
 
 // newOurHitCache returns an empty consentd cache with a fresh view, along with its tenant.
-func newOurHitCache(tb testing.TB) (*cache.Cache, *consent.Tenant) {
+func newOurHitCache(tb testing.TB) (*cache.Cache, *policy.Tenant) {
 	tb.Helper()
 	numbers := make(map[string]int, len(ids))
 	for n, id := range ids {
@@ -243,8 +245,8 @@ func newOurHitCache(tb testing.TB) (*cache.Cache, *consent.Tenant) {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(c.Close)
-	t := &consent.Tenant{Name: tenant, Number: 1, Epoch: revision.Epoch}
-	c.Reset(revision, map[string]*consent.Tenant{tenant: t})
+	t := &policy.Tenant{Name: tenant, Number: 1, Epoch: revision.Epoch}
+	c.Reset(revision, map[string]*policy.Tenant{tenant: t})
 	c.Prove(time.Now(), time.Hour)
 	return c, t
 }

@@ -11,6 +11,9 @@ import (
 	"github.com/consentd/consentd/bench/internal/interleave"
 	"github.com/consentd/consentd/cache"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 const (
@@ -108,7 +111,7 @@ func sizedCaches(b *testing.B) (ours sized, theirs []sized) {
 }
 
 // floorBytes is the size of the invalidation table. It is charged to the other caches as well.
-const floorBytes = 8 * consent.Buckets
+const floorBytes = 8 * event.Buckets
 
 // fill looks up subjects until the cache is full.
 func fill(r records, subjects uint64) {
@@ -177,14 +180,14 @@ func (q *questions) put(to records) float64 {
 }
 
 // recordOf returns a dummy record sized to hold a grant and its confirmation.
-func recordOf(n uint64) consent.Record { return consent.Record{n, 2, 3, 4, 5, 6} }
+func recordOf(n uint64) rules.Record { return rules.Record{n, 2, 3, 4, 5, 6} }
 
-func bucketOf(n uint64) uint32 { return uint32(scatter(n^0x9e3779b97f4a7c15) % consent.Buckets) }
+func bucketOf(n uint64) uint32 { return uint32(scatter(n^0x9e3779b97f4a7c15) % event.Buckets) }
 
 // ourCache is consentd's near cache with its change notifications.
 type ourCache struct {
 	*cache.Cache
-	tenant   *consent.Tenant
+	tenant   *policy.Tenant
 	asked    uint64 // subject of the current lookup
 	missed   bool   // whether the current lookup loaded the record
 	position uint64
@@ -193,14 +196,14 @@ type ourCache struct {
 
 func newOurCache(b *testing.B) *ourCache {
 	b.Helper()
-	o := &ourCache{tenant: &consent.Tenant{Name: tenant, Number: 1, Epoch: 1}, position: 1}
+	o := &ourCache{tenant: &policy.Tenant{Name: tenant, Number: 1, Epoch: 1}, position: 1}
 	var err error
 	if o.Cache, err = cache.New(cache.Options{MaxBytes: 32 << 20, Fill: o.get}); err != nil {
 		b.Fatal(err)
 	}
 	b.Cleanup(o.Close)
 	o.Reset(
-		consent.Revision{Epoch: 1, Index: o.position}, map[string]*consent.Tenant{tenant: o.tenant},
+		consent.Revision{Epoch: 1, Index: o.position}, map[string]*policy.Tenant{tenant: o.tenant},
 	)
 	o.Prove(time.Now(), time.Hour)
 	return o

@@ -11,6 +11,9 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/store"
 )
 
@@ -101,7 +104,7 @@ func (p *publisher) runDay(ctx context.Context) error {
 		for i := range written {
 			written[i].Event.OccurredAt = p.now - second - consent.Time(p.random.IntN(1000))
 			// Like the SDKs, flag a consent's time as filled in by the sender.
-			written[i].Event.Stamped = written[i].Event.Kind == consent.Granted
+			written[i].Event.Stamped = written[i].Event.Kind == event.Granted
 		}
 
 		write := &store.WriteCommand{Tenant: tenant, RequestID: p.requestID(), Events: written}
@@ -119,21 +122,21 @@ func (p *publisher) runDay(ctx context.Context) error {
 // drawEvents generates one day's events, without timestamps. Of the new visitors, 30 % refuse, 63 %
 // accept, and 7 % accept but withdraw the next day.
 func (p *publisher) drawEvents() (events []store.KeyedEvent) {
-	banner := consent.Scope{Permissions: []string{"ads/web", "measurement", "recommendations"}}
+	banner := event.Scope{Permissions: []string{"ads/web", "measurement", "recommendations"}}
 	for _, key := range p.withdrawing {
-		withdrawal := consent.Event{Kind: consent.Withdrawn, Scope: banner}
+		withdrawal := event.Event{Kind: event.Withdrawn, Scope: banner}
 		events = append(events, store.KeyedEvent{Key: key, Event: withdrawal})
 	}
 	p.withdrawing = nil
 
 	for range p.idsPerDay {
 		key := store.Key{p.random.Uint64(), p.random.Uint64()}
-		click := consent.Event{
-			Kind:  consent.Granted,
+		click := event.Event{
+			Kind:  event.Granted,
 			Scope: banner,
-			Evidence: consent.Evidence{
+			Evidence: event.Evidence{
 				NoticeVersion: 3,
-				Method:        consent.MethodBanner,
+				Method:        event.MethodBanner,
 				Source:        "www",
 				Reference:     fmt.Sprintf("clicks/%016x", p.random.Uint64()),
 			},
@@ -141,7 +144,7 @@ func (p *publisher) drawEvents() (events []store.KeyedEvent) {
 
 		switch percentile := p.random.IntN(100); {
 		case percentile < 30:
-			click.Kind = consent.Refused
+			click.Kind = event.Refused
 		case percentile < 37:
 			p.withdrawing = append(p.withdrawing, key)
 		}
@@ -152,7 +155,7 @@ func (p *publisher) drawEvents() (events []store.KeyedEvent) {
 
 // commit applies a command as a separate entry. It implements store.Committer.
 func (p *publisher) commit(command store.Command) error {
-	command.Rules = consent.NewestRules
+	command.Rules = version.NewestRules
 	times := store.EntryTimes{Stamp: p.now, Now: p.now, DueBy: p.now}
 	entry := store.EncodeClockedEntry(times, "bench-steady", []store.Command{command})
 
@@ -164,7 +167,7 @@ func (p *publisher) commit(command store.Command) error {
 }
 
 // requestID returns a UUIDv7 with the current time.
-func (p *publisher) requestID() (id consent.RequestID) {
+func (p *publisher) requestID() (id backend.RequestID) {
 	binary.BigEndian.PutUint64(id[:], uint64(p.now)<<16|7<<12)
 	binary.BigEndian.PutUint64(id[8:], 2<<62|p.random.Uint64()>>2)
 	return id

@@ -20,12 +20,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/server"
+	"github.com/google/uuid"
 )
 
 // timeout limits startup and shutdown, with a margin for busy machines.
@@ -80,9 +80,9 @@ func New(policy string) (_ *Server, err error) {
 	if _, err := s.node.View(ctx, consent.Consistency{Full: true}); err != nil {
 		return nil, err
 	}
-	if _, _, err := s.node.PutPolicy(ctx, consent.PolicyPut{
+	if _, _, err := s.node.PutPolicy(ctx, backend.PolicyPut{
 		Tenant:    "default",
-		RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
+		RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
 		Document:  []byte(policy),
 	}); err != nil {
 		return nil, err

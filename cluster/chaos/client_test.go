@@ -7,13 +7,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/google/uuid"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-
-	"github.com/consentd/consentd/consent"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 )
 
 var _ Replica = (*replica)(nil)
@@ -104,12 +104,12 @@ func (r *replica) preparePolicy() {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
-	id := func() consent.RequestID {
+	id := func() backend.RequestID {
 		id, err := uuid.NewV7()
 		if err != nil {
 			r.t.Fatal(err)
 		}
-		return consent.RequestID(id)
+		return backend.RequestID(id)
 	}
 	if _, err := r.tryToWrite(ctx, Write{
 		Kind: Withdraw, Subject: PolicySubject, RequestID: id(),

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/google/uuid"
 )
@@ -24,7 +25,7 @@ type Write struct {
 	Kind      Kind
 	Subject   string
 	Reference string // the reference in the event's evidence
-	RequestID consent.RequestID
+	RequestID backend.RequestID
 }
 
 // Question is a check request. The load uses a single permission.
@@ -159,7 +160,7 @@ func (c *caller) write(context.Context) {
 		Kind:      Grant,
 		Subject:   c.anySubject(),
 		Reference: fmt.Sprintf("%s-%d", c.name, c.writes),
-		RequestID: consent.RequestID(id),
+		RequestID: backend.RequestID(id),
 	}
 	c.writes++
 	if c.rng.IntN(2) == 0 {

@@ -13,11 +13,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/testexec"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/uuid"
-
-	"github.com/consentd/consentd/consent"
 )
 
 var errNoneRunning = errors.New("nobody runs")
@@ -164,7 +163,7 @@ func (r *replica) writeNoise(ctx context.Context, subject string) (index uint64,
 		return 0, err
 	}
 	reply, err := r.Write(ctx, Write{
-		Kind: Withdraw, Subject: subject, Reference: "noise", RequestID: consent.RequestID(id),
+		Kind: Withdraw, Subject: subject, Reference: "noise", RequestID: backend.RequestID(id),
 	})
 	return reply.Revision.Index, err
 }

@@ -9,9 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/google/go-cmp/cmp"
-
-	"github.com/consentd/consentd/consent"
 )
 
 func TestReport(t *testing.T) {
@@ -35,7 +34,7 @@ func TestReport(t *testing.T) {
 				}
 				recorder := NewRecorder()
 				recorder.Refuse(errors.New("down"))
-				recorder.Refuse(&consent.StaleError{})
+				recorder.Refuse(&backend.StaleError{})
 				run.Refused = recorder.Refused()
 			})
 		}

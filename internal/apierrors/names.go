@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // SpellingHint is the advice for a permission that the tenant's policy doesn't declare.
@@ -25,7 +27,7 @@ func NoPolicyText(tenant string) string {
 // UnknownTenant returns a consent.ErrUnknownTenant. The message includes the name only if it is
 // syntactically valid, because any other text may be a subject's id.
 func UnknownTenant(name string) error {
-	if consent.ValidName(name) != nil {
+	if event.ValidName(name) != nil {
 		return WithText(consent.ErrUnknownTenant, "unknown tenant, and its name is invalid: "+
 			"check the spelling, and use only a to z, 0 to 9, _ - and .")
 	}
@@ -35,11 +37,11 @@ func UnknownTenant(name string) error {
 
 // UnknownPermission returns the ErrUnknownPermission for a permission that t doesn't have. Like
 // UnknownTenant, it quotes only a valid name.
-func UnknownPermission(t *consent.Tenant, name string) error {
+func UnknownPermission(t *policy.Tenant, name string) error {
 	switch {
 	case t.Policy == nil:
 		return WithText(ErrUnknownPermission, NoPolicyText(t.Name))
-	case consent.ValidPermission(name) != nil:
+	case event.ValidPermission(name) != nil:
 		return WithText(ErrUnknownPermission, "the policy doesn't declare this permission, and "+
 			"its name is invalid: check the spelling, and use a name such as newsletter/email "+
 			"or crm_storage")

@@ -9,52 +9,52 @@ package blocking
 import (
 	"slices"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // Part returns a blocking event unchanged, and any other event with only its blocking attributes.
 // found is false if nothing in the event blocks.
-func Part(event consent.Event) (part consent.Event, found bool) {
-	if event.Kind != consent.AttributesSet {
-		return event, event.IsDenial()
+func Part(ev event.Event) (part event.Event, found bool) {
+	if ev.Kind != event.AttributesSet {
+		return ev, ev.IsDenial()
 	}
 
-	event.Attributes = blockingAttributes(&event.Attributes)
-	return event, event.Attributes != consent.Attributes{}
+	ev.Attributes = blockingAttributes(&ev.Attributes)
+	return ev, ev.Attributes != event.Attributes{}
 }
 
 // IsWhole reports whether an event is entirely blocking, so that Part returns it unchanged.
-func IsWhole(event *consent.Event) bool {
-	part, found := Part(*event)
-	return found && part.Attributes == event.Attributes
+func IsWhole(ev *event.Event) bool {
+	part, found := Part(*ev)
+	return found && part.Attributes == ev.Attributes
 }
 
 // AreWhole reports whether IsWhole is true for every event.
-func AreWhole(events []consent.SubjectEvent) bool {
-	return !slices.ContainsFunc(events, func(e consent.SubjectEvent) bool {
+func AreWhole(events []event.SubjectEvent) bool {
+	return !slices.ContainsFunc(events, func(e event.SubjectEvent) bool {
 		return !IsWhole(&e.Event)
 	})
 }
 
 // Parts returns the blocking part of each event, omitting events that block nothing.
-func Parts(events []consent.SubjectEvent) (parts []consent.SubjectEvent) {
+func Parts(events []event.SubjectEvent) (parts []event.SubjectEvent) {
 	for _, e := range events {
 		if part, found := Part(e.Event); found {
-			parts = append(parts, consent.SubjectEvent{Subject: e.Subject, Event: part})
+			parts = append(parts, event.SubjectEvent{Subject: e.Subject, Event: part})
 		}
 	}
 	return parts
 }
 
-func blockingAttributes(all *consent.Attributes) consent.Attributes {
-	kept := consent.Attributes{
+func blockingAttributes(all *event.Attributes) event.Attributes {
+	kept := event.Attributes{
 		GuardianAuthorised: onlyFalse(all.GuardianAuthorised),
 		AddressFromSale:    onlyFalse(all.AddressFromSale),
 		OptOutNoticeGiven:  onlyFalse(all.OptOutNoticeGiven),
 		ContractActive:     onlyFalse(all.ContractActive),
 		Business:           onlyFalse(all.Business),
 	}
-	if all.Relationship != consent.RelationshipCustomer {
+	if all.Relationship != event.RelationshipCustomer {
 		kept.Relationship = all.Relationship
 	}
 	return kept

@@ -4,20 +4,23 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/privacysignal"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/proto/wire"
 )
 
 // Moment is the time at which checks are evaluated against a view.
 type Moment struct {
-	Times consent.Interval // bounds on the current time
-	Age   time.Duration    // the age of the view
-	left  time.Duration    // the time until the view is stale
+	Times rules.Interval // bounds on the current time
+	Age   time.Duration  // the age of the view
+	left  time.Duration  // the time until the view is stale
 }
 
 // At returns the Moment for the local time now, and whether the view is still fresh. Read the clock
 // after the records, so that the age includes any pause in between.
-func At(v consent.View, now time.Time) (m Moment, fresh bool) {
+func At(v backend.View, now time.Time) (m Moment, fresh bool) {
 	age, fresh := v.Age(now)
 	return Moment{Times: v.Interval(now), Age: age, left: v.Bound - age}, fresh
 }
@@ -48,16 +51,16 @@ func Signals(s *wire.Signals) *privacysignal.Answers {
 	return decoded
 }
 
-// Decide is like consent.DecideWithin, but applies the request's signals. If they list vendors, it
+// Decide is like rules.DecideWithin, but applies the request's signals. If they list vendors, it
 // also returns the allowed vendors, or nil if none is allowed.
 func (m *Moment) Decide(
-	p *consent.Policy, permission *consent.Permission, r consent.Record, q consent.Question,
+	p *policy.Policy, permission *policy.Permission, r rules.Record, q rules.Question,
 	s *privacysignal.Answers,
 ) (consent.Decision, *[]uint32) {
 	latest := m.Times.Latest.Std()
 	if !s.NamesVendors() {
 		q.Signal = s.For(p, permission, latest)
-		return consent.DecideWithin(permission, r, q, m.Times), nil
+		return rules.DecideWithin(permission, r, q, m.Times), nil
 	}
 
 	d := s.DecideVendors(p, permission, r, q, m.Times, latest)

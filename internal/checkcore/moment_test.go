@@ -5,15 +5,16 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 )
 
 // TestCacheFor checks that a decision is cached neither past the staleness bound nor past its next
 // change, as measured by the clock that is furthest ahead.
 func TestCacheFor(t *testing.T) {
 	now := time.Now()
-	view := consent.View{
-		Head: new(consent.Head), FreshAsOf: now.Add(-time.Second), Bound: 3 * time.Second,
-		Clocks: &consent.Clocks{At: now, Latest: 500 * time.Millisecond, Agreed: true},
+	view := backend.View{
+		Head: new(backend.Head), FreshAsOf: now.Add(-time.Second), Bound: 3 * time.Second,
+		Clocks: &backend.Clocks{At: now, Latest: 500 * time.Millisecond, Agreed: true},
 	}
 	for _, tt := range []struct {
 		name   string

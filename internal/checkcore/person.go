@@ -4,7 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/subjectid"
 )
 
@@ -17,7 +18,7 @@ import (
 // optimistically: if any record changed after the oldest state that was read, all are read again.
 type Person struct {
 	IDs     IDSpace // normalized
-	Records [1 + MaxAliases]consent.Record
+	Records [1 + MaxAliases]rules.Record
 	N       int // number of ids
 }
 
@@ -75,18 +76,18 @@ func FurtherIDs(ids []string) []string {
 }
 
 // Record returns the subject's record merged with the aliases' blocking events.
-func (p *Person) Record(t *consent.Tenant) consent.Record {
+func (p *Person) Record(t *policy.Tenant) rules.Record {
 	return Join(t, p.Records[0], p.Records[1:p.N]...)
 }
 
 // Join returns r merged with the blocking events from the person's other records.
-func Join(t *consent.Tenant, r consent.Record, others ...consent.Record) consent.Record {
+func Join(t *policy.Tenant, r rules.Record, others ...rules.Record) rules.Record {
 	return r.WithFurtherIDs(others, t)
 }
 
 // LastChange returns the highest log index at which any of the records changed. The records are
 // consistent with a state if it includes this index and was loaded before they were read.
-func LastChange(records []consent.Record) (index uint64) {
+func LastChange(records []rules.Record) (index uint64) {
 	for _, r := range records {
 		index = max(index, r.Index())
 	}

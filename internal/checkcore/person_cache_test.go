@@ -7,6 +7,11 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/rules/version"
 )
 
 // movingCache is a fake cache with two IDs. After a given number of reads, a simulated write moves
@@ -15,21 +20,21 @@ type movingCache struct {
 	mu     sync.Mutex
 	reads  int // reads remaining before the write
 	holds  bool
-	views  [2]consent.View // before and after the write
-	states [2][2]consent.Record
+	views  [2]backend.View // before and after the write
+	states [2][2]rules.Record
 }
 
-func (c *movingCache) Held(t *consent.Tenant, id string) (consent.View, consent.Record, bool) {
+func (c *movingCache) Held(t *policy.Tenant, id string) (backend.View, rules.Record, bool) {
 	if !c.holds {
-		return consent.View{}, nil, false
+		return backend.View{}, nil, false
 	}
 	v, r, err := c.Look(context.Background(), t, id)
 	return v, r, err == nil
 }
 
 func (c *movingCache) Look(
-	_ context.Context, _ *consent.Tenant, id string,
-) (consent.View, consent.Record, error) {
+	_ context.Context, _ *policy.Tenant, id string,
+) (backend.View, rules.Record, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	state := 0
@@ -42,28 +47,28 @@ func (c *movingCache) Look(
 // TestLookAllReadsOneRevision checks that LookAll returns records from a single revision. Mixing
 // one ID's old record with the other ID's new record could miss the suppression.
 func TestLookAllReadsOneRevision(t *testing.T) {
-	tenant := &consent.Tenant{Name: "shop"}
-	fold := func(r consent.Record, kind consent.EventKind, index uint64) consent.Record {
-		r, _ = consent.Fold(r, consent.Event{Kind: kind, OccurredAt: consent.Time(index)},
-			consent.FoldContext{Index: index, Rules: consent.NewestRules})
+	tenant := &policy.Tenant{Name: "shop"}
+	fold := func(r rules.Record, kind event.Kind, index uint64) rules.Record {
+		r, _ = rules.Fold(r, event.Event{Kind: kind, OccurredAt: consent.Time(index)},
+			rules.FoldContext{Index: index, Rules: version.NewestRules})
 		return r
 	}
-	denied := fold(nil, consent.Suppressed, 1)
-	states := [2][2]consent.Record{
-		{denied, nil}, {fold(denied, consent.Unsuppressed, 2), fold(nil, consent.Suppressed, 2)},
+	denied := fold(nil, event.Suppressed, 1)
+	states := [2][2]rules.Record{
+		{denied, nil}, {fold(denied, event.Unsuppressed, 2), fold(nil, event.Suppressed, 2)},
 	}
-	var views [2]consent.View
+	var views [2]backend.View
 	for i := range views {
-		views[i].Head = &consent.Head{
+		views[i].Head = &backend.Head{
 			Revision: consent.Revision{Epoch: 1, Index: uint64(i + 1)},
-			Tenants:  map[string]*consent.Tenant{"shop": tenant},
+			Tenants:  map[string]*policy.Tenant{"shop": tenant},
 		}
 	}
 	for _, holds := range []bool{true, false} {
 		for reads := range 4 {
 			t.Run(fmt.Sprintf("cached %t, %d reads before", holds, reads), func(t *testing.T) {
 				c := &movingCache{reads: reads, holds: holds, views: views, states: states}
-				records := make([]consent.Record, 2)
+				records := make([]rules.Record, 2)
 				v, err := LookAll(t.Context(), c, tenant, []string{"a", "b"}, records)
 				if err != nil {
 					t.Fatal(err)
@@ -82,12 +87,12 @@ func TestLookAllReadsOneRevision(t *testing.T) {
 // TestHeldAllStopsAtPolicyChange checks that HeldAll stops and returns the new view if the policy
 // that normalized the IDs is replaced during the read.
 func TestHeldAllStopsAtPolicyChange(t *testing.T) {
-	old, replaced := &consent.Tenant{Name: "shop"}, &consent.Tenant{Name: "shop"}
+	old, replaced := &policy.Tenant{Name: "shop"}, &policy.Tenant{Name: "shop"}
 	c := &movingCache{reads: 1, holds: true}
-	for i, tenant := range []*consent.Tenant{old, replaced} {
-		c.views[i].Head = &consent.Head{Tenants: map[string]*consent.Tenant{"shop": tenant}}
+	for i, tenant := range []*policy.Tenant{old, replaced} {
+		c.views[i].Head = &backend.Head{Tenants: map[string]*policy.Tenant{"shop": tenant}}
 	}
-	v, here := HeldAll(c, old, []string{"a", "b"}, make([]consent.Record, 2))
+	v, here := HeldAll(c, old, []string{"a", "b"}, make([]rules.Record, 2))
 	if !here || v.Tenants["shop"] != replaced {
 		t.Errorf("HeldAll() = %+v, %t, want the view with the new policy and true", v, here)
 	}

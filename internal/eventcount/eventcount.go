@@ -15,11 +15,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/logs"
 	"github.com/consentd/consentd/internal/privacysignal"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/prometheus/client_golang/prometheus"
 )
 
 // Cause is a category of destructive changes. The alert ConsentdBulkChange matches its values.
@@ -38,22 +38,22 @@ const (
 //
 // Deliverable isn't a revocation here. It ends only a bounce, which no person asked for, and mail
 // providers report recovered addresses in bulk.
-func causeOf(event *consent.Event) Cause {
-	switch event.Kind {
-	case consent.Erased:
+func causeOf(ev *event.Event) Cause {
+	switch ev.Kind {
+	case event.Erased:
 		return Erasure
-	case consent.ObjectionLifted:
+	case event.ObjectionLifted:
 		// RecordSignal lifts a banner's refusal whenever a visitor accepts the banner later.
-		if strings.HasPrefix(event.Evidence.Source, privacysignal.SourceTCF) {
+		if strings.HasPrefix(ev.Evidence.Source, privacysignal.SourceTCF) {
 			return ""
 		}
 		return Revocation
-	case consent.Unsuppressed, consent.Unrestricted, consent.GroundsRecorded:
+	case event.Unsuppressed, event.Unrestricted, event.GroundsRecorded:
 		return Revocation
-	case consent.Retracted:
+	case event.Retracted:
 		// The target may be an opt-out, or a link that shares one. Only the history would tell.
 		return Revocation
-	case consent.Unlinked:
+	case event.Unlinked:
 		// After an invalidation, an unlink reassigns the id, which ends its opt-outs.
 		return Revocation
 	default:
@@ -68,7 +68,7 @@ const logPeriod = time.Hour
 // concurrent use. A nil Counter counts nothing.
 type Counter struct {
 	events  *prometheus.CounterVec
-	byKind  map[consent.EventKind]prometheus.Counter
+	byKind  map[event.Kind]prometheus.Counter
 	changes *prometheus.CounterVec
 	log     *slog.Logger
 
@@ -98,12 +98,12 @@ func New(log *slog.Logger) *Counter {
 				"import_undo count the steps of those operations. drop_denials counts the " +
 				"restores that discard opt-outs. One replica counts each change.",
 		}, []string{"cause"}),
-		byKind: map[consent.EventKind]prometheus.Counter{},
+		byKind: map[event.Kind]prometheus.Counter{},
 		log:    log,
 	}
 
-	unknown := consent.EventKind(0).String()
-	for kind := range consent.EventKind(math.MaxUint8) {
+	unknown := event.Kind(0).String()
+	for kind := range event.Kind(math.MaxUint8) {
 		if kind.String() != unknown {
 			c.byKind[kind] = c.events.WithLabelValues(kind.String())
 		}
@@ -117,16 +117,16 @@ func New(log *slog.Logger) *Counter {
 // AddEvent counts a written event. ctx carries the caller's name. An event that changed nothing
 // isn't destructive, so a nightly import of the same list raises no alert.
 func (c *Counter) AddEvent(
-	ctx context.Context, tenant string, event *consent.Event, effect consent.Effect,
+	ctx context.Context, tenant string, ev *event.Event, effect event.Effect,
 ) {
 	if c == nil {
 		return
 	}
 
-	if written := c.byKind[event.Kind]; written != nil {
+	if written := c.byKind[ev.Kind]; written != nil {
 		written.Inc()
 	}
-	if cause := causeOf(event); cause != "" && effect == consent.Applied {
+	if cause := causeOf(ev); cause != "" && effect == event.Applied {
 		c.AddChange(ctx, tenant, cause)
 	}
 }
@@ -139,7 +139,7 @@ func (c *Counter) AddChange(ctx context.Context, tenant string, cause Cause) {
 	c.changes.WithLabelValues(string(cause)).Inc()
 
 	// A line for each doubling shows the size of a bulk change, without flooding the log.
-	caller := consent.CallerOf(ctx)
+	caller := backend.CallerOf(ctx)
 	if total := c.addToTotal(source{cause, caller, tenant}); bits.OnesCount64(total) == 1 {
 		// The change has been made, so a full log can't fail it.
 		_ = logs.Always(c.log, "destructive changes",

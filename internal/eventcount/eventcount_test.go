@@ -6,12 +6,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/privacysignal"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/test/logtest"
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/privacysignal"
-	"github.com/consentd/consentd/internal/test/logtest"
 )
 
 // nonzero returns the counts above zero, by kind or cause.
@@ -37,25 +37,25 @@ func nonzero(t *testing.T, c *Counter) map[string]float64 {
 
 // A new kind that may allow fails this test until its cause is decided.
 func TestEveryKindThatMayAllowIsClassified(t *testing.T) {
-	endsNoOptOut := map[consent.EventKind]bool{
-		consent.Granted: true, consent.Confirmed: true, consent.EvidenceAdded: true,
-		consent.AttributesSet: true, consent.Deliverable: true,
+	endsNoOptOut := map[event.Kind]bool{
+		event.Granted: true, event.Confirmed: true, event.EvidenceAdded: true,
+		event.AttributesSet: true, event.Deliverable: true,
 	}
 	for kind := range New(slog.Default()).byKind {
-		event := &consent.Event{Kind: kind}
-		want := event.MayAllow() && !endsNoOptOut[kind]
-		if got := causeOf(event) == Revocation; got != want {
+		ev := &event.Event{Kind: kind}
+		want := ev.MayAllow() && !endsNoOptOut[kind]
+		if got := causeOf(ev) == Revocation; got != want {
 			t.Errorf("causeOf(%s) == Revocation is %t, want %t", kind, got, want)
 		}
 	}
 }
 
 func TestChangedBannerChoiceIsNotDestructive(t *testing.T) {
-	fromString := consent.Evidence{Method: consent.MethodBanner, Source: privacysignal.SourceTCF}
-	for kind, want := range map[consent.EventKind]Cause{
-		consent.ObjectionLifted: "", consent.Unsuppressed: Revocation, consent.Erased: Erasure,
+	fromString := event.Evidence{Method: event.MethodBanner, Source: privacysignal.SourceTCF}
+	for kind, want := range map[event.Kind]Cause{
+		event.ObjectionLifted: "", event.Unsuppressed: Revocation, event.Erased: Erasure,
 	} {
-		if got := causeOf(&consent.Event{Kind: kind, Evidence: fromString}); got != want {
+		if got := causeOf(&event.Event{Kind: kind, Evidence: fromString}); got != want {
 			t.Errorf("causeOf(%s from a TC string) = %q, want %q", kind, got, want)
 		}
 	}
@@ -63,12 +63,12 @@ func TestChangedBannerChoiceIsNotDestructive(t *testing.T) {
 
 func TestOnlyAppliedEventsAreDestructive(t *testing.T) {
 	c := New(slog.New(slog.DiscardHandler))
-	const unknown = consent.EventKind(200)
-	kinds := []consent.EventKind{consent.Erased, consent.Unsuppressed, consent.Withdrawn, unknown}
-	effects := []consent.Effect{consent.Applied, consent.Unchanged, consent.Superseded}
+	const unknown = event.Kind(200)
+	kinds := []event.Kind{event.Erased, event.Unsuppressed, event.Withdrawn, unknown}
+	effects := []event.Effect{event.Applied, event.Unchanged, event.Superseded}
 	for _, kind := range kinds {
 		for _, effect := range effects {
-			c.AddEvent(t.Context(), "shop", &consent.Event{Kind: kind}, effect)
+			c.AddEvent(t.Context(), "shop", &event.Event{Kind: kind}, effect)
 		}
 	}
 
@@ -84,11 +84,11 @@ func TestLogNamesEachCallerAtEachDoubling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := new(logtest.Recorder)
 		c := New(slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelError})))
-		job := consent.WithCaller(t.Context(), "job")
+		job := backend.WithCaller(t.Context(), "job")
 		for range 1000 {
 			c.AddChange(job, "shop", Erasure)
 		}
-		c.AddChange(consent.WithCaller(t.Context(), "app"), "shop", Erasure)
+		c.AddChange(backend.WithCaller(t.Context(), "app"), "shop", Erasure)
 		time.Sleep(logPeriod)
 		c.AddChange(job, "shop", Erasure)
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 )
 
 // Replicated is a local copy of the replicated state.
@@ -22,7 +23,7 @@ type Replicated interface {
 	WaitProof(ctx context.Context) error
 }
 
-// WaitRevision blocks until s includes the given revision. It returns a consent.StaleError if ctx's
+// WaitRevision blocks until s includes the given revision. It returns a backend.StaleError if ctx's
 // deadline expires, and consent.ErrEpoch if the revision is from another epoch.
 func WaitRevision(ctx context.Context, s Replicated, r consent.Revision) error {
 	if s.Reached().Epoch != r.Epoch && s.MayMissRestore(r) {
@@ -38,7 +39,7 @@ func WaitRevision(ctx context.Context, s Replicated, r consent.Revision) error {
 	case err == nil || ctx.Err() == nil:
 		return err
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return &consent.StaleError{Reached: s.Reached()}
+		return &backend.StaleError{Reached: s.Reached()}
 	default:
 		return ctx.Err()
 	}

@@ -10,11 +10,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
-
-	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
 const listText = `{
@@ -181,8 +181,8 @@ func TestOlderListIsRefused(t *testing.T) {
 		" # GVL version 9; ours": "vendors: # GVL version 170; ours\n",
 	} {
 		list := readList(t, listText)
-		policy := "tcf:\n  publisher: true\n  vendors:" + comment + "\n" + purposes
-		result, err := list.Update([]byte(policy), Selection{})
+		pol := "tcf:\n  publisher: true\n  vendors:" + comment + "\n" + purposes
+		result, err := list.Update([]byte(pol), Selection{})
 		if err != nil || !bytes.Contains(result.Document, []byte(want)) {
 			t.Fatalf("Update() with comment %q = %+v, %v, want a document containing %q",
 				comment, result, err, want)
@@ -204,16 +204,16 @@ func TestUpdateErrors(t *testing.T) {
 		t.Errorf("Update(policy without tcf) = %v, want ErrNoTCF", err)
 	}
 	_, err = list.Update([]byte("tcf: {}"), Selection{})
-	if !errors.As(err, new(*consent.PolicyError)) {
+	if !errors.As(err, new(*policy.Error)) {
 		t.Errorf("Update(invalid policy) = %v, want a PolicyError", err)
 	}
 
-	policy := "tcf: {publisher: true}\n" + purposes
-	_, err = list.Update([]byte(policy), Selection{IDs: []int{8, 9}})
+	pol := "tcf: {publisher: true}\n" + purposes
+	_, err = list.Update([]byte(pol), Selection{IDs: []int{8, 9}})
 	if err == nil || !strings.Contains(err.Error(), "vendor 9 not found") {
 		t.Errorf("Update(unknown vendor ID) = %v, want \"vendor 9 not found\"", err)
 	}
-	_, err = list.Update([]byte(strings.ReplaceAll(policy, "\n", "\r")), Selection{})
+	_, err = list.Update([]byte(strings.ReplaceAll(pol, "\n", "\r")), Selection{})
 	if !errors.Is(err, errLayout) {
 		t.Errorf("Update(policy with CR line endings) = %v, want errLayout", err)
 	}
@@ -277,11 +277,11 @@ func TestWeeklyUpdates(t *testing.T) {
 			}
 			document = result.Document
 
-			policy, err := consent.ParsePolicy(document)
+			pol, err := rules.ParsePolicy(document)
 			if err != nil {
 				t.Fatal(err)
 			}
-			inPolicy := entriesOf(policy)
+			inPolicy := entriesOf(pol)
 			for id := range maps.Keys(inPolicy) {
 				if !isSame(inPolicy[id], list.vendors[id].Registration) {
 					t.Fatalf("vendor %d in the updated policy doesn't match the list %s; "+
@@ -302,16 +302,16 @@ func TestWeeklyUpdates(t *testing.T) {
 func FuzzUpdate(f *testing.F) {
 	f.Add(listText, "tcf: {publisher: true, vendors: {7: {consent: [1]}}} # we\n"+purposes)
 	f.Add(listText, fmt.Sprintf("%stcf:\n  publisher: true\n  vendors:\n    %s", purposes, line32))
-	f.Fuzz(func(t *testing.T, text, policy string) {
+	f.Fuzz(func(t *testing.T, text, pol string) {
 		list, err := Read(strings.NewReader(text))
 		if err != nil {
 			return
 		}
-		result, err := list.Update([]byte(policy), Selection{})
+		result, err := list.Update([]byte(pol), Selection{})
 		if err != nil {
 			return
 		}
-		_, err = consent.ParsePolicy(result.Document)
+		_, err = rules.ParsePolicy(result.Document)
 		if err != nil || result.Vendors != len(list.vendors) {
 			t.Errorf("Update() wrote %d vendors, want %d; ParsePolicy(result) = %v, want nil",
 				result.Vendors, len(list.vendors), err)

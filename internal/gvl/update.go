@@ -6,7 +6,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/vendorlines"
 	"github.com/consentd/consentd/tcf"
 )
@@ -29,7 +30,7 @@ type Change struct {
 // Result is an updated policy.
 type Result struct {
 	Document []byte
-	Policy   *consent.Policy
+	Policy   *policy.Policy
 	Changes  []Change // ascending by id
 	Vendors  int      // number of vendors in the updated policy
 	Outdated int      // number of unselected vendors that differ from the list
@@ -39,14 +40,14 @@ type Result struct {
 var ErrNoTCF = errors.New("the policy has no top-level tcf key")
 
 // Update copies the selected vendors' GVL entries into a policy document, and removes selected
-// vendors that aren't in the GVL. All other lines are preserved. It returns a *consent.PolicyError
+// vendors that aren't in the GVL. All other lines are preserved. It returns a *policy.Error
 // if the document is invalid.
 func (l *List) Update(document []byte, selected Selection) (*Result, error) {
-	policy, err := consent.ParsePolicy(document)
+	pol, err := rules.ParsePolicy(document)
 	if err != nil {
 		return nil, err
 	}
-	if policy.TCF == (consent.TCF{}) {
+	if pol.TCF == (policy.TCF{}) {
 		return nil, ErrNoTCF
 	}
 
@@ -57,13 +58,13 @@ func (l *List) Update(document []byte, selected Selection) (*Result, error) {
 			"\"GVL version\" comment to downgrade", l.Version, noted)
 	}
 
-	before := entriesOf(policy)
+	before := entriesOf(pol)
 	ids, err := l.selectedIDs(selected, before)
 	if err != nil {
 		return nil, err
 	}
 
-	result := &Result{Document: document, Policy: policy, Changes: l.changes(ids, before)}
+	result := &Result{Document: document, Policy: pol, Changes: l.changes(ids, before)}
 	after := maps.Clone(before)
 	for _, change := range result.Changes {
 		delete(after, change.ID)
@@ -87,14 +88,14 @@ func (l *List) Update(document []byte, selected Selection) (*Result, error) {
 }
 
 // entriesOf returns a policy's vendor registrations, keyed by vendor id.
-func entriesOf(policy *consent.Policy) map[int]tcf.Registration {
+func entriesOf(pol *policy.Policy) map[int]tcf.Registration {
 	entries := map[int]tcf.Registration{}
-	if policy.Vendors == nil {
+	if pol.Vendors == nil {
 		return entries
 	}
 
 	for id := 1; id <= vendorlines.LastVendor; id++ {
-		if entry, found := policy.Vendors.Lookup(id); found {
+		if entry, found := pol.Vendors.Lookup(id); found {
 			entries[id] = entry
 		}
 	}
@@ -181,14 +182,14 @@ func isIdentical(a, b tcf.Registration) bool {
 
 // verify parses an edited document, and checks that only its vendors changed, as intended. The
 // editor works on lines, and doesn't handle every YAML syntax.
-func verify(original, edited []byte, vendors map[int]tcf.Registration) (*consent.Policy, error) {
-	policy, err := consent.ParsePolicy(edited)
+func verify(original, edited []byte, vendors map[int]tcf.Registration) (*policy.Policy, error) {
+	pol, err := rules.ParsePolicy(edited)
 	if err != nil {
 		return nil, fmt.Errorf("the policy would become invalid: %s", err.Error())
 	}
-	if !maps.EqualFunc(entriesOf(policy), vendors, isIdentical) || !equalExceptVendors(original,
+	if !maps.EqualFunc(entriesOf(pol), vendors, isIdentical) || !equalExceptVendors(original,
 		edited) {
 		return nil, errLayout
 	}
-	return policy, nil
+	return pol, nil
 }

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/proto/wire"
 )
 
@@ -33,8 +33,8 @@ type Counter struct {
 
 // WarnOfVendors warns once per tenant if the policy uses consent strings, but has no vendor
 // registrations. Call it for checks that list vendors.
-func (c *Counter) WarnOfVendors(log *slog.Logger, t *consent.Tenant) {
-	lacksVendors := t.Policy != nil && t.Policy.TCF != consent.TCF{} && t.Policy.Vendors == nil
+func (c *Counter) WarnOfVendors(log *slog.Logger, t *policy.Tenant) {
+	lacksVendors := t.Policy != nil && t.Policy.TCF != policy.TCF{} && t.Policy.Vendors == nil
 	if !lacksVendors {
 		return
 	}

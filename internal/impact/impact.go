@@ -8,6 +8,8 @@ import (
 	"reflect"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // Comparison counts the people whose answers differ after a change to a policy or to records. Call
@@ -68,16 +70,16 @@ func (c People) OpeningOf(plural string) string {
 // comparedPermission holds the old and new versions of a permission. One of them may be nil.
 type comparedPermission struct {
 	name     string
-	from, to *consent.Permission
+	from, to *policy.Permission
 	isSame   bool
 	retitled bool // the title changed without a new notice, so old consents stay valid
 	// questions are the check parameters that may yield different answers.
-	questions []consent.Question
+	questions []rules.Question
 }
 
 // New returns a Comparison of an old and a new policy, which may be identical or nil. Each policy
 // must use the same NameIDs as the records that it is evaluated against.
-func New(from, to *consent.Policy) *Comparison {
+func New(from, to *policy.Policy) *Comparison {
 	c := &Comparison{Flips: map[Flip]People{}, Retitled: map[string]int64{}}
 	if from != nil {
 		for i := range from.Permissions {
@@ -97,7 +99,7 @@ func New(from, to *consent.Policy) *Comparison {
 }
 
 // addPair adds a permission declared in either policy.
-func (c *Comparison) addPair(name string, from, to *consent.Policy) {
+func (c *Comparison) addPair(name string, from, to *policy.Policy) {
 	p := comparedPermission{name: name, from: from.Permission(name), to: to.Permission(name)}
 	if p.from != nil && p.to != nil {
 		p.isSame = reflect.DeepEqual(p.from, p.to)
@@ -115,7 +117,7 @@ func (c *Comparison) addPair(name string, from, to *consent.Policy) {
 // compares q first and then the other Questions, and counts at most one gain and one loss for each
 // permission. Add returns the first newly allowed permission, or "".
 func (c *Comparison) Add(
-	before, after consent.Record, q consent.Question, now consent.Time,
+	before, after rules.Record, q rules.Question, now consent.Time,
 ) (opened string) {
 	c.Compared++
 	isSameRecord := before.EqualFacts(after)
@@ -170,14 +172,14 @@ func (f *flips) add(flip Flip) {
 }
 
 func (p *comparedPermission) decide(
-	before, after consent.Record, q consent.Question, now consent.Time,
+	before, after rules.Record, q rules.Question, now consent.Time,
 ) (f Flip, to consent.Decision) {
 	f.Permission = p.name
 	if p.from != nil {
-		f.From = consent.Decide(p.from, before, q, now).Reason
+		f.From = rules.Decide(p.from, before, q, now).Reason
 	}
 	if p.to != nil {
-		to = consent.Decide(p.to, after, q, now)
+		to = rules.Decide(p.to, after, q, now)
 		f.To = to.Reason
 	}
 	return f, to

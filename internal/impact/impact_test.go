@@ -6,6 +6,10 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/google/go-cmp/cmp"
 )
 
@@ -15,31 +19,31 @@ func onDay(n int) consent.Time {
 	return consent.TimeOf(time.Date(2024, time.March, n, 9, 0, 0, 0, time.UTC))
 }
 
-func event(kind consent.EventKind, day int, permission string) consent.Event {
-	e := consent.Event{Kind: kind, OccurredAt: onDay(day)}
+func eventOn(kind event.Kind, day int, permission string) event.Event {
+	e := event.Event{Kind: kind, OccurredAt: onDay(day)}
 	e.Scope.Permissions = []string{permission}
-	if kind == consent.Granted {
-		e.Evidence = consent.Evidence{NoticeVersion: 3, Method: consent.MethodWebForm,
+	if kind == event.Granted {
+		e.Evidence = event.Evidence{NoticeVersion: 3, Method: event.MethodWebForm,
 			Source: "checkout", Reference: "forms/1"}
 	}
 	return e
 }
 
 // bind parses a policy and binds it to the permission names that the test events use.
-func bind(t *testing.T, document string) (*consent.Policy, consent.FoldContext) {
+func bind(t *testing.T, document string) (*policy.Policy, rules.FoldContext) {
 	t.Helper()
-	policy, err := consent.ParsePolicy([]byte(document))
+	pol, err := rules.ParsePolicy([]byte(document))
 	if err != nil {
 		t.Fatal(err)
 	}
-	names, err := (*consent.Names)(nil).AddScope(consent.Scope{Permissions: []string{news, calls}})
+	names, err := (*event.Names)(nil).AddScope(event.Scope{Permissions: []string{news, calls}})
 	if err == nil {
-		policy, names, err = policy.Bind(1, names)
+		pol, names, err = pol.Bind(1, names)
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	return policy, consent.FoldContext{Tenant: 1, Names: names, Rules: consent.NewestRules}
+	return pol, rules.FoldContext{Tenant: 1, Names: names, Rules: version.NewestRules}
 }
 
 // TestCompare compares two policies' decisions for three people. The first consented, the second
@@ -49,12 +53,12 @@ func TestCompare(t *testing.T) {
 		news: {title: News, bases: [consent], double_opt_in: true, channels: {email: }},
 		calls: {bases: [consent], channels: {phone: }}}`
 	_, folding := bind(t, before)
-	var records []consent.Record
-	for _, history := range [][]consent.Event{
-		{event(consent.Granted, 1, news)}, {event(consent.Granted, 1, news), event(consent.Refused, 2, calls)},
-		{event(consent.Refused, 2, news)},
+	var records []rules.Record
+	for _, history := range [][]event.Event{
+		{eventOn(event.Granted, 1, news)}, {eventOn(event.Granted, 1, news), eventOn(event.Refused, 2, calls)},
+		{eventOn(event.Refused, 2, news)},
 	} {
-		records = append(records, consent.FoldHistory(history, folding))
+		records = append(records, rules.FoldHistory(history, folding))
 	}
 	retitled := `purposes: {
 		news: {title: Loans, bases: [consent], channels: {email: }},
@@ -98,7 +102,7 @@ func TestCompare(t *testing.T) {
 			to, _ := bind(t, test.to)
 			c := New(from, to)
 			for _, r := range records {
-				c.Add(r, r, consent.Question{}, onDay(5))
+				c.Add(r, r, rules.Question{}, onDay(5))
 			}
 			if c.Compared != 3 || c.Opened != test.opened || c.Opened.Opening() != test.text {
 				t.Errorf("Compared, Opened, Opening() = %d, %+v, %q, want 3, %+v, %q",
@@ -114,13 +118,13 @@ func TestCompare(t *testing.T) {
 
 // TestCompareRecords compares a record with its version from a backup taken before the withdrawal.
 func TestCompareRecords(t *testing.T) {
-	policy, folding := bind(t, "purposes: {news: {bases: [consent], channels: {email: }}}")
-	before := consent.FoldHistory([]consent.Event{event(consent.Granted, 1, "news/email"), event(consent.Withdrawn, 2, "news/email")}, folding)
-	after := consent.FoldHistory([]consent.Event{event(consent.Granted, 1, "news/email")}, folding)
-	c := New(policy, policy)
-	c.Add(before, after, consent.Question{}, onDay(5))
-	c.Add(after, after, consent.Question{}, onDay(5))
-	c.Add(nil, nil, consent.Question{}, onDay(5))
+	pol, folding := bind(t, "purposes: {news: {bases: [consent], channels: {email: }}}")
+	before := rules.FoldHistory([]event.Event{eventOn(event.Granted, 1, "news/email"), eventOn(event.Withdrawn, 2, "news/email")}, folding)
+	after := rules.FoldHistory([]event.Event{eventOn(event.Granted, 1, "news/email")}, folding)
+	c := New(pol, pol)
+	c.Add(before, after, rules.Question{}, onDay(5))
+	c.Add(after, after, rules.Question{}, onDay(5))
+	c.Add(nil, nil, rules.Question{}, onDay(5))
 	const text = "1 person becomes allowed after an earlier opt-out"
 	if got := c.Opened.Opening(); got != text {
 		t.Errorf("Opening() = %q, want %q", got, text)

@@ -4,13 +4,16 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // Questions returns every combination of check parameters, the default first. A preview must
 // compare all of them, because no single one allows the most: a country's rules may favor consumers
 // or businesses, and a change may matter only for goods that aren't similar.
-func Questions() [4]consent.Question {
-	return [...]consent.Question{
+func Questions() [4]rules.Question {
+	return [...]rules.Question{
 		{},
 		MostPermissive(),
 		{SimilarGoods: true},
@@ -20,15 +23,15 @@ func Questions() [4]consent.Question {
 
 // MostPermissive returns the check parameters that are most likely to result in an ALLOW. Other
 // Questions may return ALLOW where these parameters return DENY.
-func MostPermissive() consent.Question {
-	return consent.Question{SubjectType: consent.Business, SimilarGoods: true}
+func MostPermissive() rules.Question {
+	return rules.Question{SubjectType: consent.Business, SimilarGoods: true}
 }
 
 // WithoutRecord returns the permissions that a person without a record gains and loses by a change
 // of policy, sorted. Neither list is nil. These answers don't depend on the time.
-func WithoutRecord(from, to *consent.Policy) (allowed, denied []string) {
+func WithoutRecord(from, to *policy.Policy) (allowed, denied []string) {
 	compared := New(from, to)
-	compared.Add(nil, nil, consent.Question{}, consent.MinTime)
+	compared.Add(nil, nil, rules.Question{}, event.MinTime)
 
 	allowed, denied = []string{}, []string{}
 	for flip := range compared.Flips {
@@ -45,6 +48,6 @@ func WithoutRecord(from, to *consent.Policy) (allowed, denied []string) {
 
 // dependsOnQuestion reports whether check parameters can affect a permission, which may be nil.
 // They never affect a consent.
-func dependsOnQuestion(p *consent.Permission) bool {
+func dependsOnQuestion(p *policy.Permission) bool {
 	return p != nil && (len(p.Bases) > 1 || !p.HasBasis(consent.BasisConsent))
 }

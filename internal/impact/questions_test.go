@@ -4,7 +4,8 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // TestEveryQuestionIsCompared changes a country's rule so that only one kind of check gains the
@@ -34,15 +35,15 @@ purposes: {news: {direct_marketing: true, assessment: wiki, notice_at_collection
 		t.Run(name, func(t *testing.T) {
 			from, folding := bind(t, fmt.Sprintf(document, test.from))
 			to, _ := bind(t, fmt.Sprintf(document, test.to))
-			sale := consent.Event{Kind: consent.AttributesSet, OccurredAt: onDay(1)}
-			sale.Attributes = consent.Attributes{
-				Relationship: consent.RelationshipCustomer, AddressFromSale: new(true),
+			sale := event.Event{Kind: event.AttributesSet, OccurredAt: onDay(1)}
+			sale.Attributes = event.Attributes{
+				Relationship: event.RelationshipCustomer, AddressFromSale: new(true),
 				OptOutNoticeGiven: new(true), Business: &test.isBusiness,
 			}
-			record := consent.FoldHistory([]consent.Event{sale}, folding)
+			record := rules.FoldHistory([]event.Event{sale}, folding)
 
 			c := New(from, to)
-			if got := c.Add(record, record, consent.Question{}, onDay(5)); got != news {
+			if got := c.Add(record, record, rules.Question{}, onDay(5)); got != news {
 				t.Errorf("Add() = %q, want %q; flips: %v", got, news, c.Flips)
 			}
 		})

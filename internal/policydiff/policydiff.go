@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/impact"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // Diff holds the differences between two policies.
@@ -23,7 +23,7 @@ type Diff struct {
 	AllowedWithoutRecord []string `json:"allowed_without_record"`
 	DeniedWithoutRecord  []string `json:"denied_without_record"`
 
-	before, after *consent.Policy
+	before, after *policy.Policy
 }
 
 // Change is a setting that differs. Its values are the effective ones, so moving a key from a
@@ -38,7 +38,7 @@ type Change struct {
 
 // Compare returns the differences between two parsed policies. before is nil for a tenant's first
 // policy, which only adds permissions.
-func Compare(before, after *consent.Policy) *Diff {
+func Compare(before, after *policy.Policy) *Diff {
 	d := &Diff{
 		Added:    namesOnlyIn(after, before),
 		Removed:  namesOnlyIn(before, after),
@@ -58,13 +58,13 @@ func Compare(before, after *consent.Policy) *Diff {
 }
 
 // namesOnlyIn returns the permissions of a policy that another one lacks. Either may be nil.
-func namesOnlyIn(policy, other *consent.Policy) []string {
+func namesOnlyIn(pol, other *policy.Policy) []string {
 	names := []string{}
-	if policy == nil {
+	if pol == nil {
 		return names
 	}
-	for i := range policy.Permissions {
-		if name := policy.Permissions[i].Name; other.Permission(name) == nil {
+	for i := range pol.Permissions {
+		if name := pol.Permissions[i].Name; other.Permission(name) == nil {
 			names = append(names, name)
 		}
 	}

@@ -9,20 +9,20 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/tcf"
+	"github.com/google/go-cmp/cmp"
 )
 
-func parse(t *testing.T, document string) *consent.Policy {
+func parse(t *testing.T, document string) *policy.Policy {
 	t.Helper()
-	policy, err := consent.ParsePolicy([]byte(document))
+	pol, err := rules.ParsePolicy([]byte(document))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return policy
+	return pol
 }
 
 // notSettings lists the fields that no key sets, because they follow from other fields or from the
@@ -110,8 +110,8 @@ func TestEveryFieldIsListed(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for _, field := range variations("Policy", reflect.TypeFor[consent.Policy]()) {
-		var pair [2]*consent.Policy
+	for _, field := range variations("Policy", reflect.TypeFor[policy.Policy]()) {
+		var pair [2]*policy.Policy
 		for i := range pair {
 			pair[i] = parse(t, "purposes: {ads: {bases: [consent]}}")
 			field.apply(reflect.ValueOf(pair[i]).Elem(), i == 1)
@@ -198,7 +198,7 @@ func TestLinesAndWarnings(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var before *consent.Policy
+			var before *policy.Policy
 			if test.before != "" {
 				before = parse(t, test.before)
 			}

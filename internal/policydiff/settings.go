@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/vendorlines"
 	"github.com/consentd/consentd/internal/yamldoc"
 )
@@ -51,7 +53,7 @@ func valueOf(field any) Value {
 		}
 	case int64:
 		text = durationText(field)
-	case consent.Texts:
+	case policy.Texts:
 		text = translationsText(field)
 	case []consent.Basis:
 		text = listText(field)
@@ -59,7 +61,7 @@ func valueOf(field any) Value {
 	return Value{text, field}
 }
 
-func topLevelSettings(p *consent.Policy) settings {
+func topLevelSettings(p *policy.Policy) settings {
 	s := settings{
 		"keep_case":     valueOf(p.KeepCase),
 		"controller":    valueOf(p.Controller),
@@ -79,7 +81,7 @@ func topLevelSettings(p *consent.Policy) settings {
 const maxVendorChanges = 20
 
 // vendorChanges compares tcf.vendors.
-func vendorChanges(before, after *consent.Policy) []Change {
+func vendorChanges(before, after *policy.Policy) []Change {
 	was, is := vendorSettings(before), vendorSettings(after)
 	list := changes(was, is)
 
@@ -104,7 +106,7 @@ func vendorChanges(before, after *consent.Policy) []Change {
 	return []Change{summary}
 }
 
-func vendorSettings(p *consent.Policy) settings {
+func vendorSettings(p *policy.Policy) settings {
 	s := settings{}
 	for id := 1; p.Vendors != nil && id <= vendorlines.LastVendor; id++ {
 		if entry, found := p.Vendors.Lookup(id); found {
@@ -115,7 +117,7 @@ func vendorSettings(p *consent.Policy) settings {
 }
 
 // permissionChanges compares two versions of a permission.
-func permissionChanges(before, after *consent.Permission) []Change {
+func permissionChanges(before, after *policy.Permission) []Change {
 	was, is := permissionSettings(before), permissionSettings(after)
 
 	// Only direct marketing has rules by country. If that key changes, the rules appear or vanish
@@ -128,7 +130,7 @@ func permissionChanges(before, after *consent.Permission) []Change {
 }
 
 // permissionSettings returns all settings of a permission, except for its rules by country.
-func permissionSettings(p *consent.Permission) settings {
+func permissionSettings(p *policy.Permission) settings {
 	s := settings{
 		"kind":                     valueOf(p.Kind),
 		"electronic_mail":          valueOf(!p.PushIsNoMail),
@@ -196,7 +198,7 @@ func permissionSettings(p *consent.Permission) settings {
 }
 
 // addMarketingLaw adds the rules by country for a permission's kind of channel.
-func (s settings) addMarketingLaw(p *consent.Permission) {
+func (s settings) addMarketingLaw(p *policy.Permission) {
 	const key = "marketing_without_consent"
 	if p.MarketingLaw != nil {
 		s[key] = Value{Text: "set"}
@@ -215,7 +217,7 @@ func (s settings) addMarketingLaw(p *consent.Permission) {
 }
 
 // agesValue formats an age of consent. Ages with dates take precedence over the fixed age.
-func agesValue(fixed uint8, dated []consent.AgeFrom) Value {
+func agesValue(fixed uint8, dated []policy.AgeFrom) Value {
 	if len(dated) == 0 {
 		return valueOf(fixed)
 	}
@@ -223,7 +225,7 @@ func agesValue(fixed uint8, dated []consent.AgeFrom) Value {
 	var items []string
 	for _, limit := range slices.Backward(dated) {
 		item := fmt.Sprint(limit.Age)
-		if from := limit.From; from != (consent.Date{}) {
+		if from := limit.From; from != (event.Date{}) {
 			item = fmt.Sprintf("{age: %d, from: %04d-%02d-%02d}", limit.Age, from.Year, from.Month,
 				from.Day)
 		}
@@ -233,15 +235,15 @@ func agesValue(fixed uint8, dated []consent.AgeFrom) Value {
 	return Value{text, text}
 }
 
-var relationshipNames = map[consent.Relationship]string{
-	consent.RelationshipNone:           "none",
-	consent.RelationshipCustomer:       "customer",
-	consent.RelationshipFormerCustomer: "former_customer",
+var relationshipNames = map[event.Relationship]string{
+	event.RelationshipNone:           "none",
+	event.RelationshipCustomer:       "customer",
+	event.RelationshipFormerCustomer: "former_customer",
 }
 
 func relationshipsValue(set uint8) Value {
 	var names []string
-	for _, relationship := range members[consent.Relationship](uint32(set)) {
+	for _, relationship := range members[event.Relationship](uint32(set)) {
 		names = append(names, relationshipNames[relationship])
 	}
 	return Value{listText(names), set}
@@ -261,13 +263,13 @@ func durationText(millis int64) string {
 	switch millis {
 	case 0:
 		return unset
-	case consent.ProofNotKept:
+	case policy.ProofNotKept:
 		return "none"
 	}
 	return yamldoc.FormatDuration(millis)
 }
 
-func translationsText(texts consent.Texts) string {
+func translationsText(texts policy.Texts) string {
 	if text, isPlain := texts[""]; isPlain || len(texts) == 0 {
 		return valueOf(text).Text
 	}

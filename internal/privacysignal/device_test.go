@@ -3,7 +3,7 @@ package privacysignal
 import (
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	"github.com/consentd/consentd/proto/wire"
 )
@@ -31,42 +31,42 @@ func TestDeviceWithoutTCF(t *testing.T) {
 	for _, tt := range []struct {
 		name, registration string
 		r                  wire.Signals
-		want               consent.SignalKind
+		want               rules.SignalKind
 	}{
-		{"accept all", "", wire.Signals{TCString: accept.String()}, consent.SignalNone},
-		{"reject all", "", wire.Signals{TCString: reject.String()}, consent.SignalRefused},
+		{"accept all", "", wire.Signals{TCString: accept.String()}, rules.SignalNone},
+		{"reject all", "", wire.Signals{TCString: reject.String()}, rules.SignalRefused},
 		{"all but the device", "", accepts(func(c *testtcf.Choice) { c.Purposes = c.Purposes[1:] }),
-			consent.SignalRefused},
+			rules.SignalRefused},
 		{"only the device", "", accepts(func(c *testtcf.Choice) { c.Purposes = []int{1} }),
-			consent.SignalNone},
+			rules.SignalNone},
 		{"not asked", "", accepts(func(c *testtcf.Choice) { c.Purposes, c.DeviceNotAsked = nil, true }),
-			consent.SignalNone},
+			rules.SignalNone},
 		{"rejected years ago", "",
 			wire.Signals{TCString: testtcf.RejectAll(answered.AddDate(-2, 0, 0)).String()},
-			consent.SignalRefused},
-		{"in a GPP string", "", wire.Signals{GPP: reject.InGPP()}, consent.SignalRefused},
+			rules.SignalRefused},
+		{"in a GPP string", "", wire.Signals{GPP: reject.InGPP()}, rules.SignalRefused},
 		{"only in the GPP string", "", wire.Signals{TCString: accept.String(), GPP: reject.InGPP()},
-			consent.SignalRefused},
-		{"cut", "", wire.Signals{TCString: reject.String()[:20]}, consent.SignalInvalid},
-		{"a GPP string that is cut", "", wire.Signals{GPP: "DBA"}, consent.SignalInvalid},
-		{"an opt-out in the US", "", wire.Signals{GPP: "DBABLA~" + usOptOut}, consent.SignalNone},
-		{"another vendor", "", notVendor, consent.SignalNone},
-		{"the own vendor", vendor, notVendor, consent.SignalRefused},
-		{"another publisher", vendor, notPublisher, consent.SignalNone},
-		{"the publisher", publisher, notPublisher, consent.SignalRefused},
+			rules.SignalRefused},
+		{"cut", "", wire.Signals{TCString: reject.String()[:20]}, rules.SignalInvalid},
+		{"a GPP string that is cut", "", wire.Signals{GPP: "DBA"}, rules.SignalInvalid},
+		{"an opt-out in the US", "", wire.Signals{GPP: "DBABLA~" + usOptOut}, rules.SignalNone},
+		{"another vendor", "", notVendor, rules.SignalNone},
+		{"the own vendor", vendor, notVendor, rules.SignalRefused},
+		{"another publisher", vendor, notPublisher, rules.SignalNone},
+		{"the publisher", publisher, notPublisher, rules.SignalRefused},
 		{"the publisher, without its segment", publisher, wire.Signals{TCString: reject.String()},
-			consent.SignalRefused},
+			rules.SignalRefused},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p, a := newPolicy(t, tt.registration+devicePurposes), Decode(&tt.r)
-			for name, want := range map[string]consent.SignalKind{
-				"recommendations": tt.want, "basket": consent.SignalNone, "newsletter": consent.SignalNone,
+			for name, want := range map[string]rules.SignalKind{
+				"recommendations": tt.want, "basket": rules.SignalNone, "newsletter": rules.SignalNone,
 			} {
 				permission := p.Permission(name)
 				if got := a.For(p, permission, june2026).Kind; got != want {
 					t.Errorf("For(%s).Kind = %d, want %d", name, got, want)
 				}
-				if ignored := a.Ignored(p, permission); (ignored != 0) != (want == consent.SignalNone) {
+				if ignored := a.Ignored(p, permission); (ignored != 0) != (want == rules.SignalNone) {
 					t.Errorf("Ignored(%s) with signal kind %d = %q, want nonzero if and only if "+
 						"the kind is SignalNone", name, want, ignored)
 				}

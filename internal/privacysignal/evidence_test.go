@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/tcf"
 )
@@ -56,8 +56,8 @@ func FuzzEvidence(f *testing.F) {
 			return
 		}
 		answers := Decode(&wire.Signals{TCString: evidence.TCString})
-		p := consent.Policy{TCF: consent.TCF{Vendor: 755, Consent: 1 << 3}}
-		signal := answers.Explain(&p, &consent.Permission{TCF: 1 << 3}, evidence.At)
+		p := policy.Policy{TCF: policy.TCF{Vendor: 755, Consent: 1 << 3}}
+		signal := answers.Explain(&p, &policy.Permission{TCF: 1 << 3}, evidence.At)
 		if strings.Contains(signal.Why, "is truncated") {
 			t.Errorf("EvidenceOf() accepted %q, but Explain() = %+v, want no truncation error",
 				evidence.TCString, signal)

@@ -3,13 +3,13 @@ package privacysignal
 import (
 	"strings"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/proto/wire"
 )
 
 // Ignored returns the request's signals that the policy doesn't enable for a permission. A consent
 // string that denies the permission anyway doesn't count. Ignored doesn't allocate.
-func (a *Answers) Ignored(p *consent.Policy, permission *consent.Permission) (set wire.SignalSet) {
+func (a *Answers) Ignored(p *policy.Policy, permission *policy.Permission) (set wire.SignalSet) {
 	if a.gpc && !permission.HonoursGPC {
 		set |= wire.SignalGPC
 	}
@@ -23,7 +23,7 @@ func (a *Answers) Ignored(p *consent.Policy, permission *consent.Permission) (se
 }
 
 // ExplainIgnored describes which signals are ignored and why, or returns "".
-func (a *Answers) ExplainIgnored(p *consent.Policy, permission *consent.Permission) string {
+func (a *Answers) ExplainIgnored(p *policy.Policy, permission *policy.Permission) string {
 	var names []string
 	if a.gpc && !permission.HonoursGPC {
 		names = append(names, "Global Privacy Control, because the purpose has no gpc: objection")
@@ -38,7 +38,7 @@ func (a *Answers) ExplainIgnored(p *consent.Policy, permission *consent.Permissi
 	return strings.Join(names, "; ")
 }
 
-func (a *Answers) ignoresTCString(p *consent.Policy, permission *consent.Permission) bool {
+func (a *Answers) ignoresTCString(p *policy.Policy, permission *policy.Permission) bool {
 	if !a.tc.given || permission.TCF != 0 {
 		return false
 	}
@@ -50,7 +50,7 @@ func (a *Answers) ignoresTCString(p *consent.Policy, permission *consent.Permiss
 
 // ignoresOptOuts reports whether the request may carry opt-outs that the permission ignores: a
 // Canadian or US section, or a malformed GPP string.
-func (a *Answers) ignoresOptOuts(permission *consent.Permission) bool {
+func (a *Answers) ignoresOptOuts(permission *policy.Permission) bool {
 	switch {
 	case readsOptOuts(permission):
 		return false

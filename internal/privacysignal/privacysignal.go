@@ -9,7 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/tcf"
 )
@@ -235,15 +236,15 @@ func (a *Answers) addOptOut(id tcf.Section, err error) {
 
 // For returns the signal that applies to the permission at the given time. It doesn't allocate.
 func (a *Answers) For(
-	p *consent.Policy, permission *consent.Permission, now time.Time,
-) consent.Signal {
+	p *policy.Policy, permission *policy.Permission, now time.Time,
+) rules.Signal {
 	return a.findOwn(p, permission, now).signal
 }
 
 // Explain is like For, but also sets the signal's explanation.
 func (a *Answers) Explain(
-	p *consent.Policy, permission *consent.Permission, now time.Time,
-) consent.Signal {
+	p *policy.Policy, permission *policy.Permission, now time.Time,
+) rules.Signal {
 	f := a.findOwn(p, permission, now)
 	f.signal.Why = f.describe(&p.TCF)
 	return f.signal
@@ -251,7 +252,7 @@ func (a *Answers) Explain(
 
 // findOwn returns the verdict for the policy's own TCF vendor or publisher.
 func (a *Answers) findOwn(
-	p *consent.Policy, permission *consent.Permission, now time.Time,
+	p *policy.Policy, permission *policy.Permission, now time.Time,
 ) verdict {
 	if refusal := a.findRefusedSibling(p, permission); refusal.denies() {
 		return refusal
@@ -263,7 +264,7 @@ func (a *Answers) findOwn(
 // If tcf.vendors lists that vendor, it also denies purposes that the vendor registered only after
 // the Global Vendor List version in the TC string.
 func (a *Answers) findOwnVendor(
-	p *consent.Policy, permission *consent.Permission, now time.Time,
+	p *policy.Policy, permission *policy.Permission, now time.Time,
 ) verdict {
 	answer := a.find(&p.TCF, permission, now)
 	if answer.denies() || permission.TCF == 0 || p.Vendors == nil {
@@ -284,7 +285,7 @@ func (a *Answers) findOwnVendor(
 // It applies to non-TCF permissions that such a refusal would deny if it were recorded. For
 // example, Anna clicks "reject all" in Europe, and must stay denied if the site later mistakes her
 // for a US visitor, whose ads need no consent.
-func (a *Answers) findRefusedSibling(p *consent.Policy, permission *consent.Permission) verdict {
+func (a *Answers) findRefusedSibling(p *policy.Policy, permission *policy.Permission) verdict {
 	advertisesWithoutConsent := len(permission.SameAddress) > 0
 	if !a.tc.given || permission.TCF != 0 || !advertisesWithoutConsent {
 		return verdict{}
@@ -296,7 +297,7 @@ func (a *Answers) findRefusedSibling(p *consent.Policy, permission *consent.Perm
 			continue
 		}
 		f := a.findInTCStrings(&p.TCF, sibling, anyTime)
-		if f.signal.Kind == consent.SignalRefused && f.isPersonal() {
+		if f.signal.Kind == rules.SignalRefused && f.isPersonal() {
 			return f
 		}
 	}
@@ -308,14 +309,14 @@ var anyTime time.Time
 
 // find evaluates all of the request's signals for a permission and a TCF registration. Denials take
 // precedence.
-func (a *Answers) find(r *consent.TCF, permission *consent.Permission, now time.Time) verdict {
+func (a *Answers) find(r *policy.TCF, permission *policy.Permission, now time.Time) verdict {
 	readsOptOuts := readsOptOuts(permission)
 	if !readsOptOuts && !permission.NeedsDeviceConsent() {
 		return verdict{}
 	}
 
 	answer := a.findInTCStrings(r, permission, now)
-	if answer.signal.Kind == consent.SignalRefused {
+	if answer.signal.Kind == rules.SignalRefused {
 		return answer
 	}
 
@@ -325,7 +326,7 @@ func (a *Answers) find(r *consent.TCF, permission *consent.Permission, now time.
 		}
 		if a.hasCanada && !a.isAllowedInCanada(r, permission) {
 			return verdict{
-				signal:  consent.Signal{Kind: consent.SignalObjected},
+				signal:  rules.Signal{Kind: rules.SignalObjected},
 				cause:   optedOut,
 				section: tcf.SectionCanada,
 			}
@@ -334,7 +335,7 @@ func (a *Answers) find(r *consent.TCF, permission *consent.Permission, now time.
 
 	if a.gppErr != nil {
 		return verdict{
-			signal: consent.Signal{Kind: consent.SignalInvalid},
+			signal: rules.Signal{Kind: rules.SignalInvalid},
 			cause:  unreadable,
 			err:    a.gppErr,
 		}
@@ -344,14 +345,14 @@ func (a *Answers) find(r *consent.TCF, permission *consent.Permission, now time.
 
 // readsOptOuts reports whether opt-outs in a GPP string's Canadian and US sections apply to a
 // permission.
-func readsOptOuts(permission *consent.Permission) bool {
+func readsOptOuts(permission *policy.Permission) bool {
 	return permission.TCF != 0 || permission.HonoursGPC
 }
 
 // findInTCStrings returns the TC string's verdict, unless the GPP string embeds a different TC
 // string with a stronger denial.
 func (a *Answers) findInTCStrings(
-	r *consent.TCF, permission *consent.Permission, now time.Time,
+	r *policy.TCF, permission *policy.Permission, now time.Time,
 ) verdict {
 	answer := a.tc.find(r, permission, now)
 	if !a.inGPP.given {
@@ -366,7 +367,7 @@ func (a *Answers) findInTCStrings(
 }
 
 // isAllowedInCanada reports whether the Canadian section allows all purposes of a permission.
-func (a *Answers) isAllowedInCanada(r *consent.TCF, permission *consent.Permission) bool {
+func (a *Answers) isAllowedInCanada(r *policy.TCF, permission *policy.Permission) bool {
 	purposes := cmp.Or(tcf.Purposes(permission.TCF), adsByProfile)
 	for purpose := range (purposes &^ notInCanada).All {
 		allowed := a.canada.Express(purpose) || a.canada.Implied(purpose)
@@ -388,8 +389,8 @@ const adsByProfile = 1<<3 | 1<<4
 const notInCanada = 1 << 1
 
 // findCommonObjection returns the objection that holds for every vendor.
-func (a *Answers) findCommonObjection(permission *consent.Permission) verdict {
-	objected := consent.Signal{Kind: consent.SignalObjected}
+func (a *Answers) findCommonObjection(permission *policy.Permission) verdict {
+	objected := rules.Signal{Kind: rules.SignalObjected}
 	switch {
 	case a.gpc && permission.HonoursGPC:
 		return verdict{signal: objected, cause: privacyControl}

@@ -10,10 +10,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/proto/wire"
+	"github.com/google/go-cmp/cmp"
 )
 
 // vectors returns the TC strings in package tcf's test data, keyed by name.
@@ -34,9 +35,9 @@ func vectors(tb testing.TB) map[string]string {
 	return all
 }
 
-func newPolicy(tb testing.TB, document string) *consent.Policy {
+func newPolicy(tb testing.TB, document string) *policy.Policy {
 	tb.Helper()
-	p, err := consent.ParsePolicy([]byte(document))
+	p, err := rules.ParsePolicy([]byte(document))
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -95,10 +96,10 @@ func TestVendors(t *testing.T) {
 					continue
 				}
 				signal := a.For(p, one, june2026)
-				if signal.Kind == consent.SignalGiven {
+				if signal.Kind == rules.SignalGiven {
 					got.Given = append(got.Given, purpose)
 				}
-				d := consent.Decide(one, nil, consent.Question{Signal: signal},
+				d := rules.Decide(one, nil, rules.Question{Signal: signal},
 					consent.TimeOf(june2026))
 				if d.Allowed {
 					got.Allowed = append(got.Allowed, purpose)
@@ -126,8 +127,8 @@ purposes:
 // TestSignals checks the signal that each request produces for the permissions of adPolicy, listed
 // in policy order.
 func TestSignals(t *testing.T) {
-	const none, given, refused, objected, invalid = consent.SignalNone, consent.SignalGiven,
-		consent.SignalRefused, consent.SignalObjected, consent.SignalInvalid
+	const none, given, refused, objected, invalid = rules.SignalNone, rules.SignalGiven,
+		rules.SignalRefused, rules.SignalObjected, rules.SignalInvalid
 	const serviceAt = 138
 	texts := vectors(t)
 	agreed, no, undisclosed := texts["N1"], texts["N2"], texts["N4"]
@@ -137,105 +138,105 @@ func TestSignals(t *testing.T) {
 		name string
 		r    wire.Signals
 		now  time.Time
-		want [4]consent.SignalKind // ads, reports, sale, both
+		want [4]rules.SignalKind // ads, reports, sale, both
 	}{
-		{"nothing", wire.Signals{}, june2026, [4]consent.SignalKind{}},
+		{"nothing", wire.Signals{}, june2026, [4]rules.SignalKind{}},
 		{"agreed", wire.Signals{TCString: agreed}, june2026,
-			[4]consent.SignalKind{given, none, none, given}},
+			[4]rules.SignalKind{given, none, none, given}},
 		{"refused", wire.Signals{TCString: no}, june2026,
-			[4]consent.SignalKind{refused, refused, none, refused}},
+			[4]rules.SignalKind{refused, refused, none, refused}},
 		{"agreed to an undisclosed vendor", wire.Signals{TCString: undisclosed}, june2026,
-			[4]consent.SignalKind{invalid, invalid, none, invalid}},
+			[4]rules.SignalKind{invalid, invalid, none, invalid}},
 		{"in the last month", wire.Signals{TCString: agreed}, later.Add(-time.Millisecond),
-			[4]consent.SignalKind{given, none, none, given}},
-		{"too old", wire.Signals{TCString: agreed}, later, [4]consent.SignalKind{}},
+			[4]rules.SignalKind{given, none, none, given}},
+		{"too old", wire.Signals{TCString: agreed}, later, [4]rules.SignalKind{}},
 		{"refused, and too old", wire.Signals{TCString: no}, later,
-			[4]consent.SignalKind{refused, refused, none, refused}},
+			[4]rules.SignalKind{refused, refused, none, refused}},
 		{"from the future", wire.Signals{TCString: agreed}, answered.Add(-25 * time.Hour),
-			[4]consent.SignalKind{invalid, invalid, none, invalid}},
+			[4]rules.SignalKind{invalid, invalid, none, invalid}},
 		{"refused, from the future", wire.Signals{TCString: no}, answered.Add(-25 * time.Hour),
-			[4]consent.SignalKind{refused, refused, none, refused}},
+			[4]rules.SignalKind{refused, refused, none, refused}},
 		{"for several sites", wire.Signals{TCString: flip(agreed, serviceAt)}, june2026,
-			[4]consent.SignalKind{invalid, invalid, none, invalid}},
+			[4]rules.SignalKind{invalid, invalid, none, invalid}},
 		{"refused for several sites", wire.Signals{TCString: flip(no, serviceAt)}, june2026,
-			[4]consent.SignalKind{refused, refused, none, refused}},
+			[4]rules.SignalKind{refused, refused, none, refused}},
 		{"cut", wire.Signals{TCString: agreed[:40]}, june2026,
-			[4]consent.SignalKind{invalid, invalid, none, invalid}},
+			[4]rules.SignalKind{invalid, invalid, none, invalid}},
 
 		{"agreed in the GPP string", wire.Signals{GPP: gpp(agreed, usNothing)}, june2026,
-			[4]consent.SignalKind{given, none, none, given}},
+			[4]rules.SignalKind{given, none, none, given}},
 		{"the TC string comes first", wire.Signals{TCString: no, GPP: gpp(agreed, usNothing)}, june2026,
-			[4]consent.SignalKind{refused, refused, none, refused}},
+			[4]rules.SignalKind{refused, refused, none, refused}},
 		{"also if it can't be read", wire.Signals{TCString: "C", GPP: gpp(agreed, usNothing)}, june2026,
-			[4]consent.SignalKind{invalid, invalid, none, invalid}},
+			[4]rules.SignalKind{invalid, invalid, none, invalid}},
 		{"refused in the GPP string alone", wire.Signals{TCString: agreed, GPP: gpp(no, usNothing)},
-			june2026, [4]consent.SignalKind{refused, refused, none, refused}},
+			june2026, [4]rules.SignalKind{refused, refused, none, refused}},
 		{"the same in the GPP string", wire.Signals{TCString: agreed, GPP: gpp(agreed, usNothing)},
-			june2026, [4]consent.SignalKind{given, none, none, given}},
+			june2026, [4]rules.SignalKind{given, none, none, given}},
 		{"refused where it doesn't count",
 			wire.Signals{TCString: agreed, GPP: gpp(no, usNothing), GPPSID: []int32{7}}, june2026,
-			[4]consent.SignalKind{given, none, none, given}},
+			[4]rules.SignalKind{given, none, none, given}},
 		{"the section for the EU is missing",
 			wire.Signals{GPP: "DBABLA~" + usNothing, GPPSID: []int32{2}}, june2026,
-			[4]consent.SignalKind{invalid, invalid, none, invalid}},
+			[4]rules.SignalKind{invalid, invalid, none, invalid}},
 		{"it is missing beside a TC string",
 			wire.Signals{TCString: agreed, GPP: "DBABLA~" + usNothing, GPPSID: []int32{2}}, june2026,
-			[4]consent.SignalKind{given, none, none, given}},
+			[4]rules.SignalKind{given, none, none, given}},
 		{"the section for a state is missing",
 			wire.Signals{GPP: gpp(agreed, usNothing), GPPSID: []int32{2, 8}}, june2026,
-			[4]consent.SignalKind{objected, objected, objected, objected}},
+			[4]rules.SignalKind{objected, objected, objected, objected}},
 		{"a section without answers is missing",
 			wire.Signals{GPP: gpp(agreed, usNothing), GPPSID: []int32{1, 2}}, june2026,
-			[4]consent.SignalKind{given, none, none, given}},
+			[4]rules.SignalKind{given, none, none, given}},
 		{"the section for the EU isn't in force",
 			wire.Signals{GPP: gpp(no, usNothing), GPPSID: []int32{7}}, june2026,
-			[4]consent.SignalKind{}},
+			[4]rules.SignalKind{}},
 		{"the section for the EU can't be read", wire.Signals{GPP: gpp("C", usNothing)}, june2026,
-			[4]consent.SignalKind{invalid, invalid, none, invalid}},
+			[4]rules.SignalKind{invalid, invalid, none, invalid}},
 		{"opted out in the US",
 			wire.Signals{GPP: gpp(agreed, usOptOut), GPPSID: []int32{2, 7}}, june2026,
-			[4]consent.SignalKind{objected, objected, objected, objected}},
+			[4]rules.SignalKind{objected, objected, objected, objected}},
 		{"opted out in the US, and refused", wire.Signals{GPP: gpp(no, usOptOut)}, june2026,
-			[4]consent.SignalKind{refused, refused, objected, refused}},
+			[4]rules.SignalKind{refused, refused, objected, refused}},
 		{"opted out where it doesn't count",
 			wire.Signals{GPP: gpp(agreed, usOptOut), GPPSID: []int32{2}}, june2026,
-			[4]consent.SignalKind{given, none, none, given}},
+			[4]rules.SignalKind{given, none, none, given}},
 		{"no section is in force", wire.Signals{GPP: gpp(no, usOptOut), GPPSID: []int32{-1}}, june2026,
-			[4]consent.SignalKind{}},
+			[4]rules.SignalKind{}},
 		{"only the first version of the framework is in force",
 			wire.Signals{GPP: gpp(agreed, usOptOut), GPPSID: []int32{1}}, june2026,
-			[4]consent.SignalKind{objected, objected, objected, objected}},
+			[4]rules.SignalKind{objected, objected, objected, objected}},
 		{"a section for the US is in force, without a string",
 			wire.Signals{TCString: agreed, GPPSID: []int32{7}}, june2026,
-			[4]consent.SignalKind{objected, objected, objected, objected}},
+			[4]rules.SignalKind{objected, objected, objected, objected}},
 		{"the section for the EU is in force, without any string",
 			wire.Signals{GPPSID: []int32{2}}, june2026,
-			[4]consent.SignalKind{}},
+			[4]rules.SignalKind{}},
 		{"no section, GPP string ignored", wire.Signals{GPP: "D", GPPSID: []int32{-1}}, june2026,
-			[4]consent.SignalKind{}},
+			[4]rules.SignalKind{}},
 		{"opted out, and the dialog doesn't know yet what is in force",
 			wire.Signals{GPP: gpp(agreed, usOptOut), GPPSID: []int32{0}}, june2026,
-			[4]consent.SignalKind{objected, objected, objected, objected}},
+			[4]rules.SignalKind{objected, objected, objected, objected}},
 		{"refused, and the dialog doesn't know yet",
 			wire.Signals{GPP: gpp(no, usNothing), GPPSID: []int32{-1, 0}}, june2026,
-			[4]consent.SignalKind{refused, refused, none, refused}},
+			[4]rules.SignalKind{refused, refused, none, refused}},
 		{"agreed, and the dialog doesn't know yet",
 			wire.Signals{GPP: gpp(agreed, usNothing), GPPSID: []int32{0}}, june2026,
-			[4]consent.SignalKind{given, none, none, given}},
+			[4]rules.SignalKind{given, none, none, given}},
 		{"a missing section is listed together with section 0",
 			wire.Signals{GPP: gpp(agreed, usNothing), GPPSID: []int32{0, 8}}, june2026,
-			[4]consent.SignalKind{objected, objected, objected, objected}},
+			[4]rules.SignalKind{objected, objected, objected, objected}},
 		{"a section for the US can't be read", wire.Signals{GPP: gpp(agreed, "x")}, june2026,
-			[4]consent.SignalKind{objected, objected, objected, objected}},
+			[4]rules.SignalKind{objected, objected, objected, objected}},
 		{"the GPP string can't be read", wire.Signals{TCString: agreed, GPP: "D"}, june2026,
-			[4]consent.SignalKind{invalid, invalid, invalid, invalid}},
+			[4]rules.SignalKind{invalid, invalid, invalid, invalid}},
 		{"the GPP string can't be read, and the person refused", wire.Signals{TCString: no, GPP: "D"},
-			june2026, [4]consent.SignalKind{refused, refused, invalid, refused}},
+			june2026, [4]rules.SignalKind{refused, refused, invalid, refused}},
 
 		{"Global Privacy Control", wire.Signals{GPC: true}, june2026,
-			[4]consent.SignalKind{none, none, objected, objected}},
+			[4]rules.SignalKind{none, none, objected, objected}},
 		{"Global Privacy Control, and agreed", wire.Signals{GPC: true, TCString: agreed}, june2026,
-			[4]consent.SignalKind{given, none, objected, objected}},
+			[4]rules.SignalKind{given, none, objected, objected}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p := newPolicy(t, adPolicy)
@@ -247,7 +248,7 @@ func TestSignals(t *testing.T) {
 				}
 				checkExplained(t, &a, p, p.Permission(name), tt.now)
 			}
-			if got := a.Explain(p, p.Permission("newsletter"), tt.now); got != (consent.Signal{}) {
+			if got := a.Explain(p, p.Permission("newsletter"), tt.now); got != (rules.Signal{}) {
 				t.Errorf("Explain(newsletter) = %+v, want the zero Signal", got)
 			}
 		})
@@ -257,7 +258,7 @@ func TestSignals(t *testing.T) {
 // checkExplained checks that Explain returns the same signal as For, with a reason for every kind
 // except SignalNone.
 func checkExplained(
-	t *testing.T, a *Answers, p *consent.Policy, one *consent.Permission, now time.Time,
+	t *testing.T, a *Answers, p *policy.Policy, one *policy.Permission, now time.Time,
 ) {
 	t.Helper()
 	got, want := a.Explain(p, one, now), a.For(p, one, now)
@@ -265,7 +266,7 @@ func checkExplained(
 	if got.Why = ""; got != want {
 		t.Errorf("Explain(%s) = %+v, want %+v as returned by For", one.Name, got, want)
 	}
-	if got.Kind != consent.SignalNone && why == "" || strings.Contains(why, "tcf:") {
+	if got.Kind != rules.SignalNone && why == "" || strings.Contains(why, "tcf:") {
 		t.Errorf("Explain(%s) = %+v with reason %q, want a non-empty reason without \"tcf:\"",
 			one.Name, got, why)
 	}
@@ -281,14 +282,14 @@ func TestTimes(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		now  time.Time
-		want consent.Signal
+		want rules.Signal
 	}{
 		{"on the day", answered,
-			consent.Signal{Kind: consent.SignalGiven, At: day, Until: expiry}},
+			rules.Signal{Kind: rules.SignalGiven, At: day, Until: expiry}},
 		{"from a clock that is ahead", answered.Add(-time.Hour),
-			consent.Signal{Kind: consent.SignalGiven, At: before, Until: day}},
+			rules.Signal{Kind: rules.SignalGiven, At: before, Until: day}},
 		{"from a wrong clock", answered.AddDate(0, 0, -2),
-			consent.Signal{Kind: consent.SignalInvalid, Until: before}},
+			rules.Signal{Kind: rules.SignalInvalid, Until: before}},
 	} {
 		if got := a.For(p, p.Permission("ads"), tt.now); got != tt.want {
 			t.Errorf("%s: For(ads) = %+v, want %+v", tt.name, got, tt.want)
@@ -299,8 +300,8 @@ func TestTimes(t *testing.T) {
 // TestUndisclosedVendor checks that the refusal of a purpose also applies to undisclosed vendors.
 func TestUndisclosedVendor(t *testing.T) {
 	p := newPolicy(t, strings.Replace(adPolicy, "755", "100", 1))
-	for name, want := range map[string]consent.SignalKind{
-		"N1": consent.SignalInvalid, "N2": consent.SignalRefused,
+	for name, want := range map[string]rules.SignalKind{
+		"N1": rules.SignalInvalid, "N2": rules.SignalRefused,
 	} {
 		a := Decode(&wire.Signals{TCString: vectors(t)[name]})
 		if got := a.Explain(p, p.Permission("ads"), june2026); got.Kind != want {
@@ -322,11 +323,11 @@ purposes:
 `)
 	n6 := vectors(t)["N6"]
 	withoutPublisher, _, _ := strings.Cut(n6, ".cY")
-	for name, want := range map[string][2]consent.SignalKind{
-		"content":  {consent.SignalGiven, consent.SignalInvalid},
-		"profiles": {consent.SignalRefused, consent.SignalInvalid},
-		"reports":  {consent.SignalNone, consent.SignalInvalid},
-		"ads":      {consent.SignalRefused, consent.SignalInvalid},
+	for name, want := range map[string][2]rules.SignalKind{
+		"content":  {rules.SignalGiven, rules.SignalInvalid},
+		"profiles": {rules.SignalRefused, rules.SignalInvalid},
+		"reports":  {rules.SignalNone, rules.SignalInvalid},
+		"ads":      {rules.SignalRefused, rules.SignalInvalid},
 	} {
 		for i, text := range []string{n6, withoutPublisher} {
 			a := Decode(&wire.Signals{TCString: text})
@@ -344,8 +345,8 @@ func TestOneTreatment(t *testing.T) {
 	const oneTreatmentAt = 200
 	a := Decode(&wire.Signals{TCString: flip(vectors(t)["N1"], oneTreatmentAt)})
 	p := newPolicy(t, adPolicy)
-	for name, want := range map[string]consent.SignalKind{
-		"ads": consent.SignalRefused, "both": consent.SignalGiven,
+	for name, want := range map[string]rules.SignalKind{
+		"ads": rules.SignalRefused, "both": rules.SignalGiven,
 	} {
 		if got := a.Explain(p, p.Permission(name), june2026); got.Kind != want {
 			t.Errorf("Explain(%s) = %+v, want kind %d", name, got, want)
@@ -361,20 +362,20 @@ func TestAnswered(t *testing.T) {
 	p := newPolicy(t, adPolicy)
 	for _, tt := range []struct {
 		name, text string
-		want       consent.SignalKind
+		want       rules.SignalKind
 	}{
-		{"agreed", texts["N1"], consent.SignalGiven},
-		{"refused", texts["N2"], consent.SignalRefused},
-		{"forbidden by the publisher", texts["N5"], consent.SignalNone},
-		{"forbidden, and refused", flip(texts["N5"], consentsAt+4-1), consent.SignalRefused},
-		{"purpose 1 wasn't asked", flip(texts["N1"], oneTreatmentAt), consent.SignalNone},
+		{"agreed", texts["N1"], rules.SignalGiven},
+		{"refused", texts["N2"], rules.SignalRefused},
+		{"forbidden by the publisher", texts["N5"], rules.SignalNone},
+		{"forbidden, and refused", flip(texts["N5"], consentsAt+4-1), rules.SignalRefused},
+		{"purpose 1 wasn't asked", flip(texts["N1"], oneTreatmentAt), rules.SignalNone},
 		{"purpose 1 wasn't asked, and 3 was refused",
-			flip(flip(texts["N1"], oneTreatmentAt), consentsAt+3-1), consent.SignalRefused},
-		{"cut", "C", consent.SignalInvalid},
+			flip(flip(texts["N1"], oneTreatmentAt), consentsAt+3-1), rules.SignalRefused},
+		{"cut", "C", rules.SignalInvalid},
 	} {
 		a := Decode(&wire.Signals{TCString: tt.text})
 		if got := a.Answered(p, p.Permission("ads"), june2026); got.Kind != tt.want ||
-			(got.Why == "") != (got.Kind == consent.SignalNone) {
+			(got.Why == "") != (got.Kind == rules.SignalNone) {
 			t.Errorf("%s: Answered(ads) = %+v, want kind %d and a reason unless the kind is "+
 				"SignalNone", tt.name, got, tt.want)
 		}
@@ -392,29 +393,29 @@ func flip(text string, at int) string {
 // TestCanada uses strings from the IAB's library. TCF Canada has no purpose 1.
 func TestCanada(t *testing.T) {
 	p := newPolicy(t, adPolicy+"  statistics: {bases: [legitimate_interest], tcf: [7]}\n")
-	const none, objected = consent.SignalNone, consent.SignalObjected
+	const none, objected = rules.SignalNone, rules.SignalObjected
 	for name, tt := range map[string]struct {
 		section string
-		want    [4]consent.SignalKind // ads, sale, statistics, newsletter
+		want    [4]rules.SignalKind // ads, sale, statistics, newsletter
 	}{
 		"agreed to all purposes and the vendor": {
-			"BQlH_MAQlH_MAAAAAAENAACAAP_AAAAAAAXnACVklGAAAAA", [4]consent.SignalKind{},
+			"BQlH_MAQlH_MAAAAAAENAACAAP_AAAAAAAXnACVklGAAAAA", [4]rules.SignalKind{},
 		},
 		"refused the vendor": {
 			"BQlH_MAQlH_MAAAAAAENAACAAP_AAAAAAAAAYABAAAAAA",
-			[4]consent.SignalKind{objected, objected, objected, none},
+			[4]rules.SignalKind{objected, objected, objected, none},
 		},
 		"objected to all but statistics": {
 			"BQlH_MAQlH_MAAAAAAENAACAAAAAAAQAAAAAAvOACgCYAAA",
-			[4]consent.SignalKind{objected, objected, none, none},
+			[4]rules.SignalKind{objected, objected, none, none},
 		},
 		"refused everything": {
 			"BQlH_MAQlH_MAAAAAAENAACAAAAAAAAAAAAAAAAAAA",
-			[4]consent.SignalKind{objected, objected, objected, none},
+			[4]rules.SignalKind{objected, objected, objected, none},
 		},
 		"cut": {
 			"BQlH_MAQlH_MAAAAAAENAACAAP_AAAAAAAXnAC",
-			[4]consent.SignalKind{objected, objected, objected, none},
+			[4]rules.SignalKind{objected, objected, objected, none},
 		},
 	} {
 		a := Decode(&wire.Signals{GPP: "DBABDA~" + tt.section + ".YAAAAAAAAAA"})
@@ -563,7 +564,7 @@ func FuzzDecode(f *testing.F) {
 			one := &p.Permissions[i]
 			checkExplained(t, &a, p, one, june2026)
 			signal := a.For(p, one, june2026)
-			if signal.Kind == consent.SignalGiven && (a.tc.err != nil ||
+			if signal.Kind == rules.SignalGiven && (a.tc.err != nil ||
 				signal.At == 0 || signal.At > consent.TimeOf(june2026) || one.TCF == 0) {
 				t.Fatalf("signals %+v: For(%s) = %+v, want SignalGiven only for a valid TC string "+
 					"and TCF purpose", r, one.Name, signal)

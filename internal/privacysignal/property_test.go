@@ -6,17 +6,19 @@ import (
 	"testing"
 	"time"
 
-	"pgregory.net/rapid"
-
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/consentd/consentd/proto/wire"
+	"pgregory.net/rapid"
 )
 
 // TestSignalsAndHistories combines random TC strings with random histories whose events are close
 // to the strings' timestamp. No string may turn a recorded opt-out into ALLOW.
 func TestSignalsAndHistories(t *testing.T) {
-	parsed, err := consent.ParsePolicy([]byte(adPolicy))
+	parsed, err := rules.ParsePolicy([]byte(adPolicy))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +29,7 @@ func TestSignalsAndHistories(t *testing.T) {
 	texts := vectors(t)
 	texts["none"] = ""
 	kinds := append(slices.Repeat([]string{"N1"}, len(texts)), slices.Sorted(maps.Keys(texts))...)
-	c := consent.FoldContext{Tenant: 1, Names: names, Index: 1, Rules: consent.NewestRules}
+	c := rules.FoldContext{Tenant: 1, Names: names, Index: 1, Rules: version.NewestRules}
 	allowed := 0
 	check := func(t *rapid.T) {
 		r := wire.Signals{GPC: oneIn(t, 4, "GPC")}
@@ -41,10 +43,10 @@ func TestSignalsAndHistories(t *testing.T) {
 		history := drawHistory(t, one.Name)
 		now := answered.AddDate(0, 0, rapid.IntRange(-2, 500).Draw(t, "today"))
 
-		a, record := Decode(&r), consent.FoldHistory(history, c)
+		a, record := Decode(&r), rules.FoldHistory(history, c)
 		signal := a.For(p, one, now)
-		with := consent.Decide(one, record, consent.Question{Signal: signal}, consent.TimeOf(now))
-		without := consent.Decide(one, record, consent.Question{}, consent.TimeOf(now))
+		with := rules.Decide(one, record, rules.Question{Signal: signal}, consent.TimeOf(now))
+		without := rules.Decide(one, record, rules.Question{}, consent.TimeOf(now))
 		switch {
 		case one.TCF == 0 && !one.HonoursGPC && with != without:
 			t.Fatalf("Decide(%s) with an irrelevant signal = %+v, want %+v",
@@ -95,18 +97,18 @@ func drawString(t *rapid.T, text string) string {
 	}
 }
 
-func drawHistory(t *rapid.T, permission string) (history []consent.Event) {
+func drawHistory(t *rapid.T, permission string) (history []event.Event) {
 	const day = consent.Time(24 * time.Hour / time.Millisecond)
 	for range rapid.IntRange(0, 3).Draw(t, "events") {
-		e := consent.Event{
-			Kind: rapid.SampledFrom([]consent.EventKind{
-				consent.Granted, consent.Requested, consent.Withdrawn, consent.Refused,
-				consent.Objected, consent.Suppressed, consent.Erased,
+		e := event.Event{
+			Kind: rapid.SampledFrom([]event.Kind{
+				event.Granted, event.Requested, event.Withdrawn, event.Refused,
+				event.Objected, event.Suppressed, event.Erased,
 			}).Draw(t, "kind"),
 			OccurredAt: consent.TimeOf(answered) +
 				consent.Time(rapid.Int64Range(-3, 3).Draw(t, "day"))*day,
 		}
-		if e.Kind != consent.Suppressed && e.Kind != consent.Erased {
+		if e.Kind != event.Suppressed && e.Kind != event.Erased {
 			e.Scope.Permissions = []string{permission}
 		}
 		history = append(history, e)

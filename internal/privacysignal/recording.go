@@ -9,7 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/tcf"
 )
@@ -82,11 +83,11 @@ func DecodeTC(s *wire.Signals) Answers {
 // zero Signal for a refusal that wasn't their choice: a publisher restriction, or a purpose that
 // the CMP didn't ask about.
 func (a *Answers) Answered(
-	p *consent.Policy, permission *consent.Permission, now time.Time,
-) consent.Signal {
+	p *policy.Policy, permission *policy.Permission, now time.Time,
+) rules.Signal {
 	f := a.findOwnVendor(p, permission, now)
-	if f.signal.Kind == consent.SignalRefused && !f.isPersonal() {
-		return consent.Signal{}
+	if f.signal.Kind == rules.SignalRefused && !f.isPersonal() {
+		return rules.Signal{}
 	}
 	f.signal.Why = f.describe(&p.TCF)
 	return f.signal
@@ -95,7 +96,7 @@ func (a *Answers) Answered(
 // AcceptsInterest reports whether a valid TC string shows that the permission's legitimate
 // interests were disclosed, and that the person didn't object.
 func (a *Answers) AcceptsInterest(
-	p *consent.Policy, permission *consent.Permission, now time.Time,
+	p *policy.Policy, permission *policy.Permission, now time.Time,
 ) bool {
 	return a.findOwnVendor(p, permission, now).cause == byInterest
 }

@@ -7,13 +7,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-	"pgregory.net/rapid"
-
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	"github.com/consentd/consentd/proto/wire"
+	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
 )
 
 // listedVendor is an entry of the Global Vendor List, as the specification describes it.
@@ -168,7 +169,7 @@ func TestVendorsFollowTheSpecification(t *testing.T) {
 		purposes := rapid.SampledFrom([][]int{{1, 3, 4}, {1, 7}, {2}, {7}, {2, 7, 10}, {1, 5, 8}}).
 			Draw(t, "purposes")
 		document += "purposes: {ads: {bases: [consent], tcf: " + flowList(purposes) + "}}\n"
-		p, err := consent.ParsePolicy([]byte(document))
+		p, err := rules.ParsePolicy([]byte(document))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -220,12 +221,12 @@ func TestVendorsFollowTheSpecification(t *testing.T) {
 
 // decideVendors calls DecideVendors for a person without a record.
 func decideVendors(
-	p *consent.Policy, permission string, r *wire.Signals, now time.Time,
+	p *policy.Policy, permission string, r *wire.Signals, now time.Time,
 ) VendorDecision {
 	bound, _, _ := p.Bind(1, nil)
 	a := Decode(r)
-	return a.DecideVendors(bound, bound.Permission(permission), nil, consent.Question{},
-		consent.Instant(consent.TimeOf(now)), now)
+	return a.DecideVendors(bound, bound.Permission(permission), nil, rules.Question{},
+		rules.Instant(consent.TimeOf(now)), now)
 }
 
 const registeredVendors = `
@@ -315,11 +316,11 @@ purposes:
 	for _, tt := range []struct {
 		permission  string
 		listVersion int
-		want        consent.SignalKind
+		want        rules.SignalKind
 	}{
-		{"ads", 10, consent.SignalInvalid},
-		{"ads", 11, consent.SignalGiven},
-		{"storage", 10, consent.SignalGiven},
+		{"ads", 10, rules.SignalInvalid},
+		{"ads", 11, rules.SignalGiven},
+		{"storage", 10, rules.SignalGiven},
 	} {
 		choice := testtcf.AcceptAll(answered)
 		choice.ListVersion = tt.listVersion
@@ -403,11 +404,11 @@ purposes:
   reports: {bases: [legitimate_interest], assessment: A, notice_at_collection: true, tcf: [7]}
   cookie: {bases: [consent], terminal_equipment: true}
 `)
-	const none, invalid, refused = consent.SignalNone, consent.SignalInvalid, consent.SignalRefused
+	const none, invalid, refused = rules.SignalNone, rules.SignalInvalid, rules.SignalRefused
 	for _, tt := range []struct {
 		name                 string
 		purposes, interests  []int
-		ads, reports, cookie consent.SignalKind
+		ads, reports, cookie rules.SignalKind
 	}{
 		{"accept all", allPurposes, interestPurposes, invalid, invalid, none},
 		{"accept all, with purpose 7 by interest", []int{1, 3, 4}, []int{7}, invalid,
@@ -423,7 +424,7 @@ purposes:
 		r := wire.Signals{TCString: choice.String()}
 
 		a := Decode(&r)
-		for name, want := range map[string]consent.SignalKind{
+		for name, want := range map[string]rules.SignalKind{
 			"ads": tt.ads, "reports": tt.reports, "cookie": tt.cookie,
 		} {
 			if got := a.Answered(p, p.Permission(name), june2026); got.Kind != want {
@@ -447,7 +448,7 @@ func TestPublisherSegmentWithCustomPurpose(t *testing.T) {
 	p := newPolicy(t, "tcf: {publisher: true}\npurposes: {ads: {bases: [consent], tcf: [1, 3]}}")
 	a := Decode(&wire.Signals{TCString: testtcf.AcceptAll(answered).String() + oneCustomPurpose})
 
-	if got := a.Answered(p, p.Permission("ads"), june2026); got.Kind != consent.SignalRefused {
+	if got := a.Answered(p, p.Permission("ads"), june2026); got.Kind != rules.SignalRefused {
 		t.Errorf("Answered(ads) = %+v, want SignalRefused", got)
 	}
 }

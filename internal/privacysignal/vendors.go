@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/vendorlines"
 	"github.com/consentd/consentd/tcf"
 )
@@ -52,12 +54,12 @@ type VendorDecision struct {
 	Allowed []uint32 // allowed vendor ids in ascending order
 
 	decided verdict
-	about   consent.TCF // registration of the vendor that determined the decision
+	about   policy.TCF // registration of the vendor that determined the decision
 }
 
 // Signal returns the privacy signal, with its explanation, of the vendor that determined the
 // decision.
-func (d *VendorDecision) Signal() consent.Signal {
+func (d *VendorDecision) Signal() rules.Signal {
 	signal := d.decided.signal
 	signal.Why = d.decided.describe(&d.about)
 	return signal
@@ -65,9 +67,9 @@ func (d *VendorDecision) Signal() consent.Signal {
 
 // Reword rewrites the failed conditions of a vendor-specific denial. Their default text blames the
 // consent string, which may be valid.
-func (d *VendorDecision) Reword(failed []consent.FailedCondition) {
+func (d *VendorDecision) Reword(failed []rules.FailedCondition) {
 	remedy, advice := d.decided.vendorRemedy(d.about.Vendor)
-	if remedy == consent.RemedyNone {
+	if remedy == rules.RemedyNone {
 		return
 	}
 
@@ -82,22 +84,22 @@ func (d *VendorDecision) Reword(failed []consent.FailedCondition) {
 
 // vendorRemedy returns the remedy for a vendor that is denied in spite of a valid request, or
 // RemedyNone for other verdicts.
-func (f *verdict) vendorRemedy(vendor int) (consent.Remedy, string) {
+func (f *verdict) vendorRemedy(vendor int) (rules.Remedy, string) {
 	switch {
 	case f.cause == unlisted:
-		return consent.RemedyMendPolicy, fmt.Sprintf("Add the vendor with 'consentd policy "+
+		return rules.RemedyMendPolicy, fmt.Sprintf("Add the vendor with 'consentd policy "+
 			"vendors POLICY LIST --vendor %d', and apply the policy.", vendor)
 	case f.cause == deleted, f.basis == tcf.Unregistered:
-		return consent.RemedyDontContact, "Send personal data only to the allowed vendors. If " +
+		return rules.RemedyDontContact, "Send personal data only to the allowed vendors. If " +
 			"the registration has changed, update it with 'consentd policy vendors'."
 	case f.cause == registeredLater:
-		return consent.RemedyUseAnotherChannel, "Send personal data only to the allowed vendors, " +
+		return rules.RemedyUseAnotherChannel, "Send personal data only to the allowed vendors, " +
 			"until your CMP has asked the person again with the current list."
 	case f.cause == notAnswered:
-		return consent.RemedyAttachProof, "For a permission with tcf, send the TC string. For " +
+		return rules.RemedyAttachProof, "For a permission with tcf, send the TC string. For " +
 			"any other, send a GPP string for the US or gpp_sid -1, and no TC string."
 	default:
-		return consent.RemedyNone, ""
+		return rules.RemedyNone, ""
 	}
 }
 
@@ -105,8 +107,8 @@ func (f *verdict) vendorRemedy(vendor int) (consent.Remedy, string) {
 type vendorGroup struct {
 	vendors tcf.Positions
 	verdict verdict
-	about   consent.TCF // identifies the group's first vendor in explanations
-	isOwn   bool        // the policy's own vendor or publisher, whose denial denies all vendors
+	about   policy.TCF // identifies the group's first vendor in explanations
+	isOwn   bool       // the policy's own vendor or publisher, whose denial denies all vendors
 }
 
 // DecideVendors decides a permission for each vendor of the request. Vendors with the same signal
@@ -115,8 +117,8 @@ type vendorGroup struct {
 // If the policy's own vendor is denied, all vendors are, even if the request doesn't list it.
 // Disclosing data to other vendors is itself processing (Art. 4(2) GDPR).
 func (a *Answers) DecideVendors(
-	p *consent.Policy, permission *consent.Permission, r consent.Record, q consent.Question,
-	times consent.Interval, latest time.Time,
+	p *policy.Policy, permission *policy.Permission, r rules.Record, q rules.Question,
+	times rules.Interval, latest time.Time,
 ) (answer VendorDecision) {
 	var allowed tcf.Positions
 	var obligations consent.Obligations
@@ -139,7 +141,7 @@ func (a *Answers) DecideVendors(
 		// policy's own vendor and the other allowed vendors.
 		if !isDecided || q.Signal != g.verdict.signal {
 			q.Signal = g.verdict.signal
-			d = consent.DecideWithin(permission, r, q, times)
+			d = rules.DecideWithin(permission, r, q, times)
 			isDecided = true
 		}
 		change = firstChange(change, d.NextChange)
@@ -182,7 +184,7 @@ func firstChange(a, b consent.Time) consent.Time {
 
 // nextDeletion returns the next time at which a vendor's deletion from the Global Vendor List may
 // affect the permission, or zero.
-func nextDeletion(p *consent.Policy, permission *consent.Permission, now time.Time) consent.Time {
+func nextDeletion(p *policy.Policy, permission *policy.Permission, now time.Time) consent.Time {
 	if p.Vendors == nil || permission.TCF == 0 {
 		return 0
 	}
@@ -218,11 +220,11 @@ const (
 	rankDeniedByRecord
 )
 
-func rankOf(d consent.Decision, signal consent.Signal) int {
+func rankOf(d consent.Decision, signal rules.Signal) int {
 	switch {
 	case d.Allowed:
 		return rankAllowed
-	case signal.Kind == consent.SignalNone, signal.Kind == consent.SignalGiven:
+	case signal.Kind == rules.SignalNone, signal.Kind == rules.SignalGiven:
 		return rankDeniedByRecord
 	default:
 		return rankDeniedBySignal
@@ -232,7 +234,7 @@ func rankOf(d consent.Decision, signal consent.Signal) int {
 // groupVendors partitions the vendors into the policy's own vendor, other allowed vendors, and
 // denied vendors. The first group gets the same signal as a request without vendors.
 func (a *Answers) groupVendors(
-	groups *[3]vendorGroup, p *consent.Policy, permission *consent.Permission, now time.Time,
+	groups *[3]vendorGroup, p *policy.Policy, permission *policy.Permission, now time.Time,
 ) {
 	own, others, denied := &groups[0], &groups[1], &groups[2]
 	ids := a.vendors.ids
@@ -252,7 +254,7 @@ func (a *Answers) groupVendors(
 	// verdict blocks the vendors only if it is a refusal.
 	own.verdict = a.findOwn(p, permission, now)
 	own.about = p.TCF
-	own.isOwn = p.TCF.Vendor != 0 || own.verdict.signal.Kind == consent.SignalRefused
+	own.isOwn = p.TCF.Vendor != 0 || own.verdict.signal.Kind == rules.SignalRefused
 	ownID := uint32(p.TCF.Vendor)
 	if at, found := slices.BinarySearch(ids, ownID); found {
 		own.vendors.Add(at)
@@ -278,10 +280,10 @@ func (a *Answers) groupVendors(
 }
 
 // unanswered is the verdict for a vendor that none of the request's consent strings covers.
-var unanswered = verdict{signal: consent.Signal{Kind: consent.SignalInvalid}, cause: notAnswered}
+var unanswered = verdict{signal: rules.Signal{Kind: rules.SignalInvalid}, cause: notAnswered}
 
 // hasOneAnswerForAll reports whether the permission's decision applies to all vendors alike.
-func (a *Answers) hasOneAnswerForAll(permission *consent.Permission) bool {
+func (a *Answers) hasOneAnswerForAll(permission *policy.Permission) bool {
 	switch {
 	case a.tc.given, a.hasCanada, permission.TCF != 0:
 		// The answer may differ by vendor: TC strings and the Canadian GPP section have per-vendor
@@ -299,7 +301,7 @@ func (a *Answers) hasOneAnswerForAll(permission *consent.Permission) bool {
 
 // needsConsent reports whether a permission is never allowed without a consent. That includes
 // access to the device, for which a policy accepts no other basis.
-func needsConsent(permission *consent.Permission) bool {
+func needsConsent(permission *policy.Permission) bool {
 	isOtherBasis := func(b consent.Basis) bool { return b != consent.BasisConsent }
 	return !slices.ContainsFunc(permission.Bases, isOtherBasis)
 }
@@ -308,7 +310,7 @@ func needsConsent(permission *consent.Permission) bool {
 // don't deny, and their shared verdict, given the verdict for the policy's own registration. The
 // registry is nil if the policy doesn't set tcf.vendors.
 func (a *Answers) findOthers(
-	registry *tcf.Registry, permission *consent.Permission, own *verdict, now time.Time,
+	registry *tcf.Registry, permission *policy.Permission, own *verdict, now time.Time,
 ) (f verdict, allowed tcf.Positions) {
 	isUnreadable := a.gppErr != nil || a.tc.err != nil || a.inGPP.err != nil
 	if permission.TCF == 0 || isUnreadable || a.findCommonObjection(permission).cause != noCause {
@@ -316,7 +318,7 @@ func (a *Answers) findOthers(
 	}
 
 	purposes := tcf.Purposes(permission.TCF)
-	agrees := verdict{signal: consent.Signal{Kind: consent.SignalGiven}, cause: agreed}
+	agrees := verdict{signal: rules.Signal{Kind: rules.SignalGiven}, cause: agreed}
 
 	switch {
 	case a.tc.given:
@@ -354,7 +356,7 @@ func (a *Answers) findOthers(
 // lacksAnswer reports whether neither f nor the Canadian section contains a user choice that could
 // allow a third-party vendor.
 func (a *Answers) lacksAnswer(f *verdict, now time.Time) bool {
-	return f.signal.Kind == consent.SignalNone && f.cause != byInterest && !a.agreesInCanada(now)
+	return f.signal.Kind == rules.SignalNone && f.cause != byInterest && !a.agreesInCanada(now)
 }
 
 // agreesInCanada reports whether a consent in the Canadian section is valid.
@@ -402,7 +404,7 @@ func findRegistration(
 	entry, isListed := registry.Lookup(id)
 	entry.ID = id
 
-	denial := verdict{signal: consent.Signal{Kind: consent.SignalInvalid}}
+	denial := verdict{signal: rules.Signal{Kind: rules.SignalInvalid}}
 	switch missing := purposes &^ (entry.Consent | entry.Interest); {
 	case !isListed:
 		denial.cause = unlisted
@@ -421,7 +423,7 @@ func findRegistration(
 // findOther returns the verdict for a third-party vendor. Recorded consents cover only the policy's
 // own vendor, so a third party is denied unless the request's strings cover it.
 func (a *Answers) findOther(
-	registry *tcf.Registry, id int, permission *consent.Permission, now time.Time,
+	registry *tcf.Registry, id int, permission *policy.Permission, now time.Time,
 ) (answer verdict) {
 	switch {
 	case permission.TCF == 0:
@@ -444,13 +446,13 @@ func (a *Answers) findOther(
 
 // findRegistered returns a vendor's verdict when the policy sets tcf.vendors.
 func (a *Answers) findRegistered(
-	registry *tcf.Registry, id int, permission *consent.Permission, now time.Time,
+	registry *tcf.Registry, id int, permission *policy.Permission, now time.Time,
 ) verdict {
 	vendor, unregistered := findRegistration(registry, id, tcf.Purposes(permission.TCF), now)
 	answer := a.findVendor(vendor, permission, now)
 
 	// If both deny, report the person's opt-out rather than the registration problem.
-	isOptOut := answer.signal.Kind == consent.SignalObjected || answer.rank() == rankRefusedByPerson
+	isOptOut := answer.signal.Kind == rules.SignalObjected || answer.rank() == rankRefusedByPerson
 	if unregistered.denies() && !isOptOut {
 		return unregistered
 	}
@@ -465,7 +467,7 @@ func (a *Answers) findRegistered(
 // withoutLaterGains turns answer into a denial if it relies on a purpose or legal basis that the
 // vendor registered after the TC string's vendor list version.
 func (a *Answers) withoutLaterGains(
-	answer verdict, entry *tcf.Registration, permission *consent.Permission,
+	answer verdict, entry *tcf.Registration, permission *policy.Permission,
 ) verdict {
 	if !vendorlines.HasVersions(*entry) {
 		return answer
@@ -484,7 +486,7 @@ func (a *Answers) withoutLaterGains(
 			isGained := s.VendorBasis(&entry.Vendor, purpose).Allows() &&
 				!s.VendorBasis(&then, purpose).Allows()
 			if isGained {
-				invalid := consent.Signal{Kind: consent.SignalInvalid}
+				invalid := rules.Signal{Kind: rules.SignalInvalid}
 				return verdict{signal: invalid, cause: registeredLater, purpose: purpose}
 			}
 		}
@@ -495,7 +497,7 @@ func (a *Answers) withoutLaterGains(
 // findStrictest returns the verdict for a vendor whose registration is unknown: the stricter
 // verdict of the two possible bases.
 func (a *Answers) findStrictest(
-	id int, permission *consent.Permission, now time.Time,
+	id int, permission *policy.Permission, now time.Time,
 ) (answer verdict) {
 	for i, vendor := range tcf.StrictestVendor(id) {
 		f := a.findVendor(vendor, permission, now)
@@ -515,8 +517,8 @@ func (a *Answers) findStrictest(
 }
 
 // findVendor is like find, but for a third-party vendor.
-func (a *Answers) findVendor(v tcf.Vendor, permission *consent.Permission, now time.Time) verdict {
-	r := consent.TCF{
+func (a *Answers) findVendor(v tcf.Vendor, permission *policy.Permission, now time.Time) verdict {
+	r := policy.TCF{
 		Vendor:   v.ID,
 		Consent:  uint32(v.Consent),
 		Interest: uint32(v.Interest),

@@ -7,14 +7,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-	"pgregory.net/rapid"
-
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testads"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	"github.com/consentd/consentd/proto/wire"
+	"github.com/google/go-cmp/cmp"
+	"pgregory.net/rapid"
 )
 
 // canadaSections both allow all purposes. The first allows vendor 755, and the second doesn't.
@@ -56,12 +57,12 @@ type failer interface {
 // checkVendors checks that DecideVendors agrees with deciding each vendor separately, for a person
 // without a record. It returns the ids of the allowed vendors.
 func checkVendors(
-	t failer, r *wire.Signals, p *consent.Policy, one *consent.Permission, now time.Time,
+	t failer, r *wire.Signals, p *policy.Policy, one *policy.Permission, now time.Time,
 ) (allowed []uint32) {
 	t.Helper()
 	a, at := Decode(r), consent.TimeOf(now)
-	decide := func(s consent.Signal) bool {
-		return consent.Decide(one, nil, consent.Question{Signal: s}, at).Allowed
+	decide := func(s rules.Signal) bool {
+		return rules.Decide(one, nil, rules.Question{Signal: s}, at).Allowed
 	}
 	asked := slices.Compact(slices.Sorted(slices.Values(r.Vendors)))
 	own := a.For(p, one, now)
@@ -74,7 +75,7 @@ func checkVendors(
 			allowed = append(allowed, id)
 		}
 	}
-	got := a.DecideVendors(p, one, nil, consent.Question{}, consent.Instant(at), now)
+	got := a.DecideVendors(p, one, nil, rules.Question{}, rules.Instant(at), now)
 	if diff := cmp.Diff(allowed, got.Allowed); diff != "" {
 		t.Fatalf("DecideVendors(%s).Allowed mismatch (-want +got):\n%s", one.Name, diff)
 	}
@@ -103,7 +104,7 @@ func TestVendorListMatchesSingleVendors(t *testing.T) {
 				continue
 			}
 			interest := rapid.Uint32Range(0, all).Draw(t, "interest") &^ consentOnly
-			registered := consent.TCF{
+			registered := policy.TCF{
 				Vendor: int(id), Consent: all &^ interest, Interest: interest, Flexible: all,
 			}
 			f := a.find(&registered, one, now)
@@ -168,8 +169,8 @@ func TestBidders(t *testing.T) {
 		}
 
 		a := Decode(&tt.r)
-		got := a.DecideVendors(p, p.Permission(tt.permission), nil, consent.Question{},
-			consent.Instant(consent.TimeOf(june2026)), june2026)
+		got := a.DecideVendors(p, p.Permission(tt.permission), nil, rules.Question{},
+			rules.Instant(consent.TimeOf(june2026)), june2026)
 		if got.Reason != tt.want || !slices.Equal(got.Allowed, want) {
 			t.Errorf("%s: reason, allowed vendors = %v, %v, want %v, %v",
 				tt.name, got.Reason, got.Allowed, tt.want, want)
@@ -204,8 +205,8 @@ func TestBiddersOfPublisher(t *testing.T) {
 		choice.PublisherPurposes = tt.ownPurposes
 
 		a := Decode(&wire.Signals{TCString: choice.String(), Vendors: []uint32{12, 32}})
-		got := a.DecideVendors(p, p.Permission("ads"), nil, consent.Question{},
-			consent.Instant(consent.TimeOf(june2026)), june2026)
+		got := a.DecideVendors(p, p.Permission("ads"), nil, rules.Question{},
+			rules.Instant(consent.TimeOf(june2026)), june2026)
 		if len(got.Allowed) != tt.allowed {
 			t.Errorf("%s: allowed vendors = %v, want %d vendors", name, got.Allowed, tt.allowed)
 		}
@@ -240,11 +241,11 @@ func BenchmarkAdRequest(b *testing.B) {
 	}
 }
 
-func benchmarkAdRequest(b *testing.B, name, policy string, shape testads.Shape) {
+func benchmarkAdRequest(b *testing.B, name, pol string, shape testads.Shape) {
 	b.Helper()
-	p := newPolicy(b, policy)
+	p := newPolicy(b, pol)
 	now := time.Now()
-	times := consent.Instant(consent.TimeOf(now))
+	times := rules.Instant(consent.TimeOf(now))
 	requests := shape.Requests(1024)
 
 	b.Run(name, func(b *testing.B) {
@@ -254,7 +255,7 @@ func benchmarkAdRequest(b *testing.B, name, policy string, shape testads.Shape) 
 			var a Answers
 			a.Decode(&wire.Signals{TCString: r.TCString, Vendors: r.Vendors})
 			for j := range p.Permissions {
-				d := a.DecideVendors(p, &p.Permissions[j], nil, consent.Question{}, times, now)
+				d := a.DecideVendors(p, &p.Permissions[j], nil, rules.Question{}, times, now)
 				if len(d.Allowed) == 0 {
 					b.Fatalf("DecideVendors() = %+v, want an allowed vendor", d.Decision)
 				}

@@ -9,12 +9,14 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/tcf"
 )
 
-// verdict is the result of evaluating privacy signals: a consent.Signal, and the reason for it.
+// verdict is the result of evaluating privacy signals: a rules.Signal, and the reason for it.
 type verdict struct {
-	signal  consent.Signal
+	signal  rules.Signal
 	cause   cause
 	basis   tcf.Basis   // set if cause is notAllowed
 	purpose int         // set if cause is notAllowed or registeredLater
@@ -63,13 +65,13 @@ const (
 
 func (f *verdict) rank() int { return rankOfSignal(f.signal.Kind, f.isPersonal()) }
 
-func rankOfSignal(kind consent.SignalKind, isPersonal bool) int {
+func rankOfSignal(kind rules.SignalKind, isPersonal bool) int {
 	switch {
-	case kind == consent.SignalNone:
+	case kind == rules.SignalNone:
 		return rankNone
-	case kind == consent.SignalGiven:
+	case kind == rules.SignalGiven:
 		return rankGiven
-	case kind != consent.SignalRefused:
+	case kind != rules.SignalRefused:
 		return rankInvalid
 	case !isPersonal:
 		return rankRefused
@@ -79,13 +81,13 @@ func rankOfSignal(kind consent.SignalKind, isPersonal bool) int {
 }
 
 // find evaluates the TC string for a permission.
-func (s *tcString) find(r *consent.TCF, permission *consent.Permission, now time.Time) verdict {
+func (s *tcString) find(r *policy.TCF, permission *policy.Permission, now time.Time) verdict {
 	switch {
 	case !s.given, permission.TCF == 0 && !permission.NeedsDeviceConsent():
 		return verdict{}
 	case s.err != nil:
 		return verdict{
-			signal: consent.Signal{Kind: consent.SignalInvalid},
+			signal: rules.Signal{Kind: rules.SignalInvalid},
 			cause:  unreadable,
 			err:    s.err,
 		}
@@ -108,9 +110,9 @@ const deviceAccess = 1
 // readDeviceRefusal returns a denial if the person refused device access, and otherwise the zero
 // verdict. It is used for permissions without the tcf key, which a TC string can deny but never
 // allow.
-func (s *tcString) readDeviceRefusal(r *consent.TCF) verdict {
+func (s *tcString) readDeviceRefusal(r *policy.TCF) verdict {
 	refusal := verdict{
-		signal:  consent.Signal{Kind: consent.SignalRefused},
+		signal:  rules.Signal{Kind: rules.SignalRefused},
 		cause:   notAllowed,
 		purpose: deviceAccess,
 		basis:   tcf.Refused,
@@ -137,7 +139,7 @@ func (s *tcString) readDeviceRefusal(r *consent.TCF) verdict {
 
 // read evaluates a parsed TC string for a set of purposes. The person's refusal of a purpose takes
 // precedence over all other problems.
-func (s *tcString) read(r *consent.TCF, purposes uint32, now time.Time) verdict {
+func (s *tcString) read(r *policy.TCF, purposes uint32, now time.Time) verdict {
 	// A verdict is large, so build one only for the deciding purpose.
 	var deciding purposeAnswer
 	for purpose := range tcf.Purposes(purposes).All {
@@ -147,7 +149,7 @@ func (s *tcString) read(r *consent.TCF, purposes uint32, now time.Time) verdict 
 	}
 
 	answer := verdict{
-		signal:  consent.Signal{Kind: deciding.kind},
+		signal:  rules.Signal{Kind: deciding.kind},
 		cause:   cmp.Or(deciding.cause, byInterest),
 		purpose: deciding.purpose,
 		basis:   deciding.basis,
@@ -161,7 +163,7 @@ func (s *tcString) read(r *consent.TCF, purposes uint32, now time.Time) verdict 
 // purposeAnswer is a compact verdict for a single TCF purpose. The zero value means legitimate
 // interest without an objection.
 type purposeAnswer struct {
-	kind    consent.SignalKind
+	kind    rules.SignalKind
 	cause   cause
 	basis   tcf.Basis
 	purpose int
@@ -170,33 +172,33 @@ type purposeAnswer struct {
 func (a purposeAnswer) rank() int { return rankOfSignal(a.kind, isPersonal(a.cause, a.basis)) }
 
 // readPurpose evaluates one purpose, ignoring the TC string's age.
-func (s *tcString) readPurpose(r *consent.TCF, purpose int) purposeAnswer {
+func (s *tcString) readPurpose(r *policy.TCF, purpose int) purposeAnswer {
 	if purpose == deviceAccess && s.OneTreatment() {
-		return purposeAnswer{kind: consent.SignalRefused, cause: notAsked}
+		return purposeAnswer{kind: rules.SignalRefused, cause: notAsked}
 	}
 	if r.Publisher && !s.HasPublisher() {
-		return purposeAnswer{kind: consent.SignalInvalid, cause: noPublisher}
+		return purposeAnswer{kind: rules.SignalInvalid, cause: noPublisher}
 	}
 	if r.Publisher && s.isPublisherDefault(r, purpose) {
-		return purposeAnswer{kind: consent.SignalInvalid, cause: emptyPublisher}
+		return purposeAnswer{kind: rules.SignalInvalid, cause: emptyPublisher}
 	}
 
 	switch basis := s.basisFor(r, purpose); basis {
 	case tcf.ByConsent:
-		return purposeAnswer{kind: consent.SignalGiven, cause: agreed}
+		return purposeAnswer{kind: rules.SignalGiven, cause: agreed}
 	case tcf.ByInterest:
 		return purposeAnswer{}
 	case tcf.Undisclosed, tcf.Unregistered:
-		return purposeAnswer{consent.SignalInvalid, notAllowed, basis, purpose}
+		return purposeAnswer{rules.SignalInvalid, notAllowed, basis, purpose}
 	default:
-		return purposeAnswer{consent.SignalRefused, notAllowed, basis, purpose}
+		return purposeAnswer{rules.SignalRefused, notAllowed, basis, purpose}
 	}
 }
 
 // isPublisherDefault reports whether the publisher segment is a CMP default rather than a choice.
 // An unconfigured CMP often sends all zeros, even after "accept all". If the core segment also
 // refuses the purpose, the zeros are a refusal.
-func (s *tcString) isPublisherDefault(r *consent.TCF, purpose int) bool {
+func (s *tcString) isPublisherDefault(r *policy.TCF, purpose int) bool {
 	if !s.isPublisherEmpty() {
 		return false
 	}
@@ -223,7 +225,7 @@ func (s *tcString) isPublisherEmpty() bool {
 
 // basisFor returns the publisher's or vendor's legal basis for purpose, or the reason that there is
 // none.
-func (s *tcString) basisFor(r *consent.TCF, purpose int) tcf.Basis {
+func (s *tcString) basisFor(r *policy.TCF, purpose int) tcf.Basis {
 	isByConsent := tcf.Purposes(r.Consent).Has(purpose)
 	if r.Publisher {
 		// Don't accept legitimate interest if the policy requires consent.
@@ -259,19 +261,19 @@ func (s *tcString) limit(answer verdict, now time.Time) verdict {
 		return verdict{cause: invalid, err: err}
 	case err != nil:
 		answer = verdict{
-			signal: consent.Signal{Kind: consent.SignalInvalid},
+			signal: rules.Signal{Kind: rules.SignalInvalid},
 			cause:  invalid,
 			err:    err,
 		}
 		if errors.Is(err, tcf.ErrFuture) {
 			answer.signal.Until = consent.TimeOf(updated.Add(-tcf.MaxLead))
 		}
-	case answer.signal.Kind == consent.SignalGiven && updated.After(now):
+	case answer.signal.Kind == rules.SignalGiven && updated.After(now):
 		// The TC string is dated in the future, so its clock was ahead. Backdate the consent, so
 		// that it can't override an opt-out that actually came later.
 		answer.signal.At = consent.TimeOf(updated.Add(-tcf.MaxLead))
 		answer.signal.Until = consent.TimeOf(updated)
-	case answer.signal.Kind == consent.SignalGiven:
+	case answer.signal.Kind == rules.SignalGiven:
 		answer.signal.At = consent.TimeOf(updated)
 		answer.signal.Until = consent.TimeOf(dates.expiry)
 	}
@@ -279,7 +281,7 @@ func (s *tcString) limit(answer verdict, now time.Time) verdict {
 }
 
 // describe explains the cause, or returns "" if there is no signal.
-func (f *verdict) describe(r *consent.TCF) string {
+func (f *verdict) describe(r *policy.TCF) string {
 	switch f.cause {
 	case agreed:
 		return "the consent string grants consent"

@@ -9,27 +9,27 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/blocking"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// Event converts a protobuf event to a consent.Event. It ignores the subject, retraction and link
+// Event converts a protobuf event to a event.Event. It ignores the subject, retraction and link
 // fields.
 //
 // A policy has only lowercase names. So that an opt-out from Recommendations/Web isn't lost, the
 // names of a blocking event are converted to lowercase.
-func Event(e *consentv1.Event) consent.Event {
-	event := eventAsSent(e)
-	if blocking.IsWhole(&event) {
-		scope := &event.Scope
+func Event(e *consentv1.Event) event.Event {
+	ev := eventAsSent(e)
+	if blocking.IsWhole(&ev) {
+		scope := &ev.Scope
 		scope.Permissions = lowercase(scope.Permissions)
 		scope.Purposes = lowercase(scope.Purposes)
 		scope.Channels = lowercase(scope.Channels)
 	}
-	return event
+	return ev
 }
 
 // lowercase returns names in lowercase. It copies the slice before it changes a name, because the
@@ -47,32 +47,32 @@ func lowercase(names []string) []string {
 	return lower
 }
 
-func eventAsSent(e *consentv1.Event) consent.Event {
+func eventAsSent(e *consentv1.Event) event.Event {
 	scope := e.GetScope()
 	evidence := e.GetEvidence()
 	terms := e.GetTerms()
-	event := consent.Event{
-		Kind:       consent.EventKind(e.GetKind()),
+	ev := event.Event{
+		Kind:       event.Kind(e.GetKind()),
 		OccurredAt: Time(e.GetOccurredAt()),
-		Scope: consent.Scope{
+		Scope: event.Scope{
 			Permissions: scope.GetPermissions(),
 			Purposes:    scope.GetPurposes(),
 			Channels:    scope.GetChannels(),
 		},
-		Evidence: consent.Evidence{
+		Evidence: event.Evidence{
 			NoticeVersion: evidence.GetNoticeVersion(),
 			NoticeHash:    string(evidence.GetNoticeHash()),
-			Method:        consent.Method(evidence.GetMethod()),
+			Method:        event.Method(evidence.GetMethod()),
 			Source:        evidence.GetSource(),
 			Reference:     evidence.GetReference(),
 		},
-		Terms: consent.Terms{
+		Terms: event.Terms{
 			Explicit:             terms.GetExplicit(),
 			OverridesRestriction: terms.GetOverridesRestriction(),
 			ValidFrom:            Time(terms.GetValidFrom()),
 			ExpiresAt:            Time(terms.GetExpiresAt()),
 		},
-		Objection:      consent.ObjectionKind(e.GetObjection()),
+		Objection:      event.ObjectionKind(e.GetObjection()),
 		GrantAt:        Time(e.GetGrantAt()),
 		Undated:        e.GetUndated(),
 		Stamped:        e.GetStamped(),
@@ -82,10 +82,10 @@ func eventAsSent(e *consentv1.Event) consent.Event {
 
 	a := e.GetAttributes()
 	if a == nil {
-		return event
+		return ev
 	}
 
-	event.Attributes = consent.Attributes{
+	ev.Attributes = event.Attributes{
 		BirthDate:          Date(a.BirthDate),
 		LastSale:           Date(a.LastSale),
 		GuardianAuthorised: a.GuardianAuthorised,
@@ -93,31 +93,31 @@ func eventAsSent(e *consentv1.Event) consent.Event {
 		OptOutNoticeGiven:  a.OptOutNoticeGiven,
 		ContractActive:     a.ContractActive,
 		Business:           a.Business,
-		Relationship:       consent.Relationship(a.GetRelationship()),
+		Relationship:       event.Relationship(a.GetRelationship()),
 	}
 
 	if country := a.GetCountry(); a.Country != nil {
 		if country == Cleared {
 			country = ""
 		}
-		event.Attributes.Country = &country
+		ev.Attributes.Country = &country
 	}
-	return event
+	return ev
 }
 
 // Cleared is the value that removes a date or a country from the record.
 const Cleared = "none"
 
 // Date parses a date attribute. [Cleared] and other non-dates map to the zero date.
-func Date(text *string) *consent.Date {
+func Date(text *string) *event.Date {
 	if text == nil {
 		return nil
 	}
 	day, err := time.Parse(time.DateOnly, *text)
 	if err != nil {
-		return &consent.Date{}
+		return &event.Date{}
 	}
-	return &consent.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
+	return &event.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
 }
 
 // Time converts a timestamp, and returns zero only for nil. An out-of-range timestamp maps to an
@@ -129,14 +129,14 @@ func Time(t *timestamppb.Timestamp) consent.Time {
 	case t == nil:
 		return 0
 	case t.GetSeconds() < firstSecond:
-		return consent.MinTime - 2
+		return event.MinTime - 2
 	case t.GetSeconds() > lastSecond:
-		return consent.MaxTime + 1
+		return event.MaxTime + 1
 	}
 	if at := consent.TimeOf(t.AsTime()); at != 0 {
 		return at
 	}
-	return consent.MinTime
+	return event.MinTime
 }
 
 // Timestamp converts t to protobuf. It returns nil if t is zero.
@@ -148,8 +148,8 @@ func Timestamp(t consent.Time) *timestamppb.Timestamp {
 }
 
 // Message converts e to protobuf, leaving the subject unset.
-func Message(e *consent.Event) *consentv1.Event {
-	event := &consentv1.Event{
+func Message(e *event.Event) *consentv1.Event {
+	ev := &consentv1.Event{
 		Kind:           consentv1.EventKind(e.Kind),
 		OccurredAt:     Timestamp(e.OccurredAt),
 		Scope:          Scope(e.Scope),
@@ -161,8 +161,8 @@ func Message(e *consent.Event) *consentv1.Event {
 		SaleDayAssumed: e.SaleDayAssumed,
 		Dormant:        e.Dormant,
 	}
-	if p := e.Evidence; p != (consent.Evidence{}) {
-		event.Evidence = &consentv1.Evidence{
+	if p := e.Evidence; p != (event.Evidence{}) {
+		ev.Evidence = &consentv1.Evidence{
 			NoticeVersion: p.NoticeVersion,
 			NoticeHash:    []byte(p.NoticeHash),
 			Method:        consentv1.Method(p.Method),
@@ -170,19 +170,19 @@ func Message(e *consent.Event) *consentv1.Event {
 			Reference:     p.Reference,
 		}
 	}
-	if t := e.Terms; t != (consent.Terms{}) {
-		event.Terms = &consentv1.GrantTerms{
+	if t := e.Terms; t != (event.Terms{}) {
+		ev.Terms = &consentv1.GrantTerms{
 			Explicit:             t.Explicit,
 			OverridesRestriction: t.OverridesRestriction,
 			ValidFrom:            Timestamp(t.ValidFrom),
 			ExpiresAt:            Timestamp(t.ExpiresAt),
 		}
 	}
-	return event
+	return ev
 }
 
 // Scope converts s to protobuf. It returns nil if s is empty.
-func Scope(s consent.Scope) *consentv1.Scope {
+func Scope(s event.Scope) *consentv1.Scope {
 	if len(s.Permissions)+len(s.Purposes)+len(s.Channels) == 0 {
 		return nil
 	}
@@ -190,20 +190,20 @@ func Scope(s consent.Scope) *consentv1.Scope {
 }
 
 // DateText is the reverse of Date.
-func DateText(d *consent.Date) *string {
+func DateText(d *event.Date) *string {
 	if d == nil {
 		return nil
 	}
 	text := Cleared
-	if *d != (consent.Date{}) {
+	if *d != (event.Date{}) {
 		text = fmt.Sprintf("%04d-%02d-%02d", d.Year, d.Month, d.Day)
 	}
 	return &text
 }
 
 // Attributes converts a to protobuf. It returns nil if no attribute is set.
-func Attributes(a *consent.Attributes) *consentv1.Attributes {
-	if *a == (consent.Attributes{}) {
+func Attributes(a *event.Attributes) *consentv1.Attributes {
+	if *a == (event.Attributes{}) {
 		return nil
 	}
 

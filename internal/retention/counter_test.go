@@ -3,13 +3,13 @@ package retention
 import (
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 func TestCounter(t *testing.T) {
 	tenant := newTenant(t, purpose("ads", forgets))
 	counter := NewCounter(tenant, onDay(100))
-	for _, e := range []consent.Event{
+	for _, e := range []event.Event{
 		refusal("ads", 0), grant("ads", 1), grant("ads", 2, stamped), // deleted
 		grant("ads", 3, stamped, noReference),       // deleted
 		grant("ads", 4, undated),                    // kept

@@ -6,6 +6,9 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
@@ -16,7 +19,7 @@ import (
 func TestForgettingAllowsNothing(t *testing.T) {
 	const runsPerCheck = 5
 	deleted := 0
-	parsed := map[string]*consent.Policy{}
+	parsed := map[string]*policy.Policy{}
 
 	testrapid.Check(t, func(t *rapid.T) {
 		for range runsPerCheck {
@@ -35,17 +38,17 @@ func TestForgettingAllowsNothing(t *testing.T) {
 }
 
 // histories holds the events of two ids that are aliases of each other.
-type histories [2][]consent.Event
+type histories [2][]event.Event
 
 type worlds struct {
 	t      *rapid.T
-	parsed map[string]*consent.Policy // keyed by document; nil for an invalid policy
-	tenant *consent.Tenant
+	parsed map[string]*policy.Policy // keyed by document; nil for an invalid policy
+	tenant *policy.Tenant
 	state  Tenant
 	today  int
 
 	forgetting, keeping histories
-	sent                []consent.Event
+	sent                []event.Event
 	deleted             int
 
 	// These fields are indexed by id.
@@ -69,9 +72,9 @@ var (
 	channelChoices = []string{"web: ", "web: , app: ", "app: "}
 	permissions    = []string{"ads/web", "ads/web", "ads/app", "stats/web"}
 
-	kindChoices = []consent.EventKind{
-		consent.Granted, consent.Refused, consent.Granted, consent.Withdrawn, consent.Confirmed,
-		consent.EvidenceAdded, consent.Used, consent.Requested,
+	kindChoices = []event.Kind{
+		event.Granted, event.Refused, event.Granted, event.Withdrawn, event.Confirmed,
+		event.EvidenceAdded, event.Used, event.Requested,
 	}
 )
 
@@ -79,7 +82,7 @@ func pick[T any](t *rapid.T, label string, choices ...T) T {
 	return rapid.SampledFrom(choices).Draw(t, label)
 }
 
-func newWorlds(t *rapid.T, parsed map[string]*consent.Policy) *worlds {
+func newWorlds(t *rapid.T, parsed map[string]*policy.Policy) *worlds {
 	w := &worlds{t: t, parsed: parsed, state: Tenant{Clock: StartClock(start)}}
 	w.tenant = newTenant(t, purpose("other", "bases: [consent]"))
 	w.changePolicy()
@@ -128,34 +131,34 @@ func (w *worlds) isBeyondLimits(c check) bool {
 		(lacksAlias && slices.ContainsFunc(w.keeping[c.id], isUntimedConsent))
 }
 
-func isUntimedConsent(e consent.Event) bool { return !e.IsDenial() && (e.Stamped || e.Undated) }
+func isUntimedConsent(e event.Event) bool { return !e.IsDenial() && (e.Stamped || e.Undated) }
 
 func (w *worlds) changePolicy() {
 	text := document(w.drawPurposes()...)
-	policy, isKnown := w.parsed[text]
+	pol, isKnown := w.parsed[text]
 	if !isKnown {
-		policy, _ = consent.ParsePolicy([]byte(text))
-		w.parsed[text] = policy
+		pol, _ = rules.ParsePolicy([]byte(text))
+		w.parsed[text] = pol
 	}
-	if policy == nil {
+	if pol == nil {
 		return // the settings are invalid for these legal bases
 	}
 
-	next := bind(w.t, w.tenant, policy)
+	next := bind(w.t, w.tenant, pol)
 	if w.state.CheckPolicy(next, nil, w.tenant.Policy) == nil {
 		w.tenant = next
 	}
 }
 
-func (w *worlds) drawEvent() consent.Event {
+func (w *worlds) drawEvent() event.Event {
 	n := w.today - pick(w.t, "age", 0, 0, 3, 40)
-	e := event(pick(w.t, "kind", kindChoices...), pick(w.t, "permission", permissions...), n)
+	e := eventOn(pick(w.t, "kind", kindChoices...), pick(w.t, "permission", permissions...), n)
 	e.OccurredAt += consent.Time(len(w.sent))
 
 	switch {
 	case e.IsDenial():
 		w.change(&e, "none", "purpose")
-	case e.Kind == consent.Granted:
+	case e.Kind == event.Granted:
 		w.nameForm(&e)
 		w.change(&e, "none", "none", "no proof", "string", "end")
 		w.change(&e, "none", "undated", "stamped")
@@ -166,23 +169,23 @@ func (w *worlds) drawEvent() consent.Event {
 }
 
 var changes = map[string]change{
-	"none": func(*consent.Event) {}, "purpose": ofPurpose, "end": endsSoon,
+	"none": func(*event.Event) {}, "purpose": ofPurpose, "end": endsSoon,
 	"undated": undated, "stamped": stamped,
-	"no proof": func(e *consent.Event) { e.Evidence = consent.Evidence{} },
-	"string": func(e *consent.Event) {
+	"no proof": func(e *event.Event) { e.Evidence = event.Evidence{} },
+	"string": func(e *event.Event) {
 		fromString(e)
 		e.Evidence.Reference = fmt.Sprint("strings/", e.Scope.Permissions[0], e.OccurredAt/day)
 	},
 }
 
-func (w *worlds) change(e *consent.Event, names ...string) {
+func (w *worlds) change(e *event.Event, names ...string) {
 	changes[pick(w.t, "change", names...)](e)
 }
 
 // nameForm sets an event's form reference to one of a few values. References aren't shared between
 // permissions: once an alias is deleted, it can't supply the original time for a replay of its form
 // under a permission without forget_after.
-func (w *worlds) nameForm(e *consent.Event) {
+func (w *worlds) nameForm(e *event.Event) {
 	e.Evidence.Reference = fmt.Sprint(e.Scope.Permissions[0], pick(w.t, "form", 1, 2, 3))
 }
 
@@ -200,7 +203,7 @@ func (w *worlds) replay() {
 	w.write(e)
 }
 
-func (w *worlds) write(e consent.Event) {
+func (w *worlds) write(e event.Event) {
 	w.sent = append(w.sent, e)
 	id := rapid.IntRange(0, 1).Draw(w.t, "id")
 
@@ -218,17 +221,17 @@ func (w *worlds) write(e consent.Event) {
 
 func (w *worlds) now() consent.Time { return onDay(w.today) + day/24 }
 
-func (w *worlds) records(h *histories) [2]consent.Record {
-	return [2]consent.Record{fold(w.t, w.tenant, h[0]...), fold(w.t, w.tenant, h[1]...)}
+func (w *worlds) records(h *histories) [2]rules.Record {
+	return [2]rules.Record{fold(w.t, w.tenant, h[0]...), fold(w.t, w.tenant, h[1]...)}
 }
 
 // deleteExpired simulates the store's retention pass.
 func (w *worlds) deleteExpired() {
-	rules := NewRules(w.tenant, w.state.Clock.Trusted)
-	keepsID := func(e consent.Event) bool { return !IsPlain(&e) || IsUndatedConsent(&e) }
+	ruleVersion := NewRules(w.tenant, w.state.Clock.Trusted)
+	keepsID := func(e event.Event) bool { return !IsPlain(&e) || IsUndatedConsent(&e) }
 
 	for id, record := range w.records(&w.forgetting) {
-		footprint := rules.Expired(record)
+		footprint := ruleVersion.Expired(record)
 		if footprint == nil || slices.ContainsFunc(w.forgetting[id], keepsID) {
 			continue
 		}
@@ -261,18 +264,18 @@ func (c check) String() string {
 // allowed returns the checks that are allowed given the histories h.
 func (w *worlds) allowed(h *histories) (checks []check) {
 	records := w.records(h)
-	withString := consent.Question{Signal: consent.Signal{Kind: consent.SignalGiven, At: w.now()}}
+	withString := rules.Question{Signal: rules.Signal{Kind: rules.SignalGiven, At: w.now()}}
 
 	for id, alone := range records {
-		for aliases, record := range []consent.Record{
+		for aliases, record := range []rules.Record{
 			alone, alone.WithDenialsOf(records[1-id], w.tenant),
 		} {
 			for i := range w.tenant.Policy.Permissions {
 				p := &w.tenant.Policy.Permissions[i]
-				if consent.Decide(p, record, consent.Question{}, w.now()).Allowed {
+				if rules.Decide(p, record, rules.Question{}, w.now()).Allowed {
 					checks = append(checks, check{id, p.Name, aliases > 0, false})
 				}
-				if p.TCF != 0 && consent.Decide(p, record, withString, w.now()).Allowed {
+				if p.TCF != 0 && rules.Decide(p, record, withString, w.now()).Allowed {
 					checks = append(checks, check{id, p.Name, aliases > 0, true})
 				}
 			}

@@ -5,6 +5,9 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // start is 15 January 2025, 08:01 UTC.
@@ -36,32 +39,32 @@ func purpose(name string, settings ...string) string {
 }
 
 // newTenant returns a tenant whose policy has the given purposes.
-func newTenant(t failer, purposes ...string) *consent.Tenant {
+func newTenant(t failer, purposes ...string) *policy.Tenant {
 	t.Helper()
-	return withPolicy(t, &consent.Tenant{Number: 1}, purposes...)
+	return withPolicy(t, &policy.Tenant{Number: 1}, purposes...)
 }
 
 // withPolicy returns a copy of tenant with a new policy that has the given purposes.
-func withPolicy(t failer, tenant *consent.Tenant, purposes ...string) *consent.Tenant {
+func withPolicy(t failer, tenant *policy.Tenant, purposes ...string) *policy.Tenant {
 	t.Helper()
-	parsed, err := consent.ParsePolicy([]byte(document(purposes...)))
+	parsed, err := rules.ParsePolicy([]byte(document(purposes...)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return bind(t, tenant, parsed)
 }
 
-func bind(t failer, tenant *consent.Tenant, next *consent.Policy) *consent.Tenant {
+func bind(t failer, tenant *policy.Tenant, next *policy.Policy) *policy.Tenant {
 	t.Helper()
-	policy, names, err := next.Replacing(tenant.Policy).Bind(1, tenant.Names)
+	pol, names, err := next.Replacing(tenant.Policy).Bind(1, tenant.Names)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &consent.Tenant{Number: tenant.Number, Names: names, Policy: policy}
+	return &policy.Tenant{Number: tenant.Number, Names: names, Policy: pol}
 }
 
 // fold folds events into a record, and adds their names to the tenant as the store does.
-func fold(t failer, tenant *consent.Tenant, events ...consent.Event) consent.Record {
+func fold(t failer, tenant *policy.Tenant, events ...event.Event) rules.Record {
 	t.Helper()
 	for _, e := range events {
 		names, err := tenant.Names.AddScope(e.Scope)
@@ -70,19 +73,19 @@ func fold(t failer, tenant *consent.Tenant, events ...consent.Event) consent.Rec
 		}
 		tenant.Policy, tenant.Names = tenant.Policy.WithNames(tenant.Names, names), names
 	}
-	return consent.FoldHistory(events, consent.FoldContext{Tenant: 1, Names: tenant.Names})
+	return rules.FoldHistory(events, rules.FoldContext{Tenant: 1, Names: tenant.Names})
 }
 
 // change modifies an event.
-type change func(*consent.Event)
+type change func(*event.Event)
 
-func event(kind consent.EventKind, permission string, n int, changes ...change) consent.Event {
-	e := consent.Event{
-		Kind: kind, OccurredAt: onDay(n), Scope: consent.Scope{Permissions: []string{permission}},
+func eventOn(kind event.Kind, permission string, n int, changes ...change) event.Event {
+	e := event.Event{
+		Kind: kind, OccurredAt: onDay(n), Scope: event.Scope{Permissions: []string{permission}},
 	}
 	if !e.IsDenial() {
-		e.Evidence = consent.Evidence{
-			Method: consent.MethodWebForm, Source: "shop", Reference: fmt.Sprint("forms/", n),
+		e.Evidence = event.Evidence{
+			Method: event.MethodWebForm, Source: "shop", Reference: fmt.Sprint("forms/", n),
 		}
 	}
 
@@ -92,31 +95,31 @@ func event(kind consent.EventKind, permission string, n int, changes ...change) 
 	return e
 }
 
-func grant(permission string, n int, changes ...change) consent.Event {
-	return event(consent.Granted, permission, n, changes...)
+func grant(permission string, n int, changes ...change) event.Event {
+	return eventOn(event.Granted, permission, n, changes...)
 }
 
-func refusal(permission string, n int, changes ...change) consent.Event {
-	return event(consent.Refused, permission, n, changes...)
+func refusal(permission string, n int, changes ...change) event.Event {
+	return eventOn(event.Refused, permission, n, changes...)
 }
 
-func stamped(e *consent.Event)     { e.Stamped = true }
-func undated(e *consent.Event)     { e.Undated = true }
-func withoutTime(e *consent.Event) { e.OccurredAt = 0 }
-func noReference(e *consent.Event) { e.Evidence.Reference = "" }
-func endsSoon(e *consent.Event)    { e.Terms.ExpiresAt = e.OccurredAt + 5*day }
-func preTicked(e *consent.Event)   { e.Evidence.Method = consent.MethodPreTicked }
+func stamped(e *event.Event)     { e.Stamped = true }
+func undated(e *event.Event)     { e.Undated = true }
+func withoutTime(e *event.Event) { e.OccurredAt = 0 }
+func noReference(e *event.Event) { e.Evidence.Reference = "" }
+func endsSoon(e *event.Event)    { e.Terms.ExpiresAt = e.OccurredAt + 5*day }
+func preTicked(e *event.Event)   { e.Evidence.Method = event.MethodPreTicked }
 
-func ofPurpose(e *consent.Event) {
-	name, _ := consent.SplitPermission(e.Scope.Permissions[0])
-	e.Scope = consent.Scope{Purposes: []string{name}}
+func ofPurpose(e *event.Event) {
+	name, _ := event.SplitPermission(e.Scope.Permissions[0])
+	e.Scope = event.Scope{Purposes: []string{name}}
 }
 
-func atMidnight(e *consent.Event) { e.OccurredAt -= e.OccurredAt % day }
+func atMidnight(e *event.Event) { e.OccurredAt -= e.OccurredAt % day }
 
 // fromString turns e into a consent from a TC string created on the same day.
-func fromString(e *consent.Event) {
+func fromString(e *event.Event) {
 	date := e.OccurredAt - e.OccurredAt%day
-	e.Evidence.Method, e.Evidence.Source = consent.MethodBanner, "tcf/300"
+	e.Evidence.Method, e.Evidence.Source = event.MethodBanner, "tcf/300"
 	e.Terms.ExpiresAt = consent.TimeOf(date.Std().AddDate(0, 13, 0))
 }

@@ -3,18 +3,18 @@ package retention
 import (
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 func TestRejectsUntimedConsents(t *testing.T) {
 	policy := newTenant(t, purpose("ads", forgets), purpose("banner", forgets, "tcf: [1]"),
 		purpose("plain", "bases: [consent]")).Policy
-	both := func(e *consent.Event) { e.Scope.Permissions = []string{"plain", "ads"} }
-	endless := func(e *consent.Event) { e.Terms = consent.Terms{} }
+	both := func(e *event.Event) { e.Scope.Permissions = []string{"plain", "ads"} }
+	endless := func(e *event.Event) { e.Terms = event.Terms{} }
 
 	for _, c := range []struct {
 		name  string
-		event consent.Event
+		event event.Event
 		want  bool
 	}{
 		{"dated", grant("ads", 0), false},
@@ -22,8 +22,8 @@ func TestRejectsUntimedConsents(t *testing.T) {
 		{"stamped", grant("ads", 0, stamped), true},
 		{"undated", grant("ads", 0, undated), true},
 		{"second permission", grant("ads", 0, stamped, both), true},
-		{"confirmation", event(consent.Confirmed, "ads", 0, withoutTime), true},
-		{"proof", event(consent.EvidenceAdded, "ads", 0, stamped), true},
+		{"confirmation", eventOn(event.Confirmed, "ads", 0, withoutTime), true},
+		{"proof", eventOn(event.EvidenceAdded, "ads", 0, stamped), true},
 
 		{"without the key", grant("plain", 0, stamped), false},
 		{"undeclared", grant("other", 0, stamped), false},
@@ -50,11 +50,11 @@ func TestRejects(t *testing.T) {
 	tenant := newTenant(t, purpose("ads", forgets, "direct_marketing: true, channels: {web: }"),
 		purpose("fresh", forgets), purpose("plain", "bases: [consent]"))
 	state := afterDeleting(t, tenant, 50, refusal("ads/web", 10, ofPurpose))
-	skewed := func(e *consent.Event) { e.OccurredAt += consent.MaxClockSkew }
+	skewed := func(e *event.Event) { e.OccurredAt += event.MaxClockSkew }
 
 	for _, c := range []struct {
 		name  string
-		event consent.Event
+		event event.Event
 		today int
 		want  bool
 	}{

@@ -6,37 +6,39 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"go.yaml.in/yaml/v3"
 )
 
-// CheckPolicy returns a *consent.PolicyError if a new policy could allow a check that a deleted
+// CheckPolicy returns a *policy.Error if a new policy could allow a check that a deleted
 // record would have denied. next is the tenant with the new policy bound, and document is that
 // policy's source. current is the existing policy, and may be nil.
-func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *consent.Policy) error {
+func (t Tenant) CheckPolicy(next *policy.Tenant, document []byte, current *policy.Policy) error {
 	if len(t.Traces) == 0 {
 		return nil
 	}
 
-	names, policy := t.withNamesOfTraces(next)
-	affected := func(trace Trace) []*consent.Permission {
-		return affectedBy(policy, trace.toRuleKey(names))
+	names, pol := t.withNamesOfTraces(next)
+	affected := func(trace Trace) []*policy.Permission {
+		return affectedBy(pol, trace.toRuleKey(names))
 	}
 
 	// Find the newest time in each permission's deleted records. All errors for the permission use
 	// it, because it determines when the policy change becomes safe.
-	newest := map[*consent.Permission]consent.Time{}
+	newest := map[*policy.Permission]consent.Time{}
 	for _, trace := range t.Traces {
 		for _, p := range affected(trace) {
 			newest[p] = max(newest[p], trace.Newest)
 		}
 	}
 
-	var faults []consent.Fault
+	var faults []policy.Fault
 	var purposes []string // purposes[i] is the purpose of faults[i]
 	for _, trace := range t.Traces {
 		for _, p := range affected(trace) {
 			trace.Newest = newest[p]
-			fault := consent.Fault{
+			fault := policy.Fault{
 				Path:    "purposes." + p.Purpose,
 				Message: t.conflict(trace, p, current),
 			}
@@ -56,14 +58,14 @@ func (t Tenant) CheckPolicy(next *consent.Tenant, document []byte, current *cons
 	for i := range faults {
 		faults[i].Line, faults[i].Column = max(lines[purposes[i]], 1), 1
 	}
-	slices.SortStableFunc(faults, func(a, b consent.Fault) int { return a.Line - b.Line })
-	return &consent.PolicyError{Faults: faults}
+	slices.SortStableFunc(faults, func(a, b policy.Fault) int { return a.Line - b.Line })
+	return &policy.Error{Faults: faults}
 }
 
 // withNamesOfTraces returns the tenant's name table and policy, extended with the names that
 // deleted records referred to (t.Traces). A restore may have removed such a name from the table,
 // although its opt-outs would still apply to a current permission.
-func (t Tenant) withNamesOfTraces(tenant *consent.Tenant) (*consent.Names, *consent.Policy) {
+func (t Tenant) withNamesOfTraces(tenant *policy.Tenant) (*event.Names, *policy.Policy) {
 	names := tenant.Names
 	for _, trace := range t.Traces {
 		// Ignore a failure: a name that can't be added matches no permission.
@@ -74,7 +76,7 @@ func (t Tenant) withNamesOfTraces(tenant *consent.Tenant) (*consent.Names, *cons
 
 // conflict returns an error message if p's settings are unsafe because retention has deleted
 // records, or "" if they are safe. The trace argument summarizes the deleted records.
-func (t Tenant) conflict(trace Trace, p *consent.Permission, current *consent.Policy) string {
+func (t Tenant) conflict(trace Trace, p *policy.Permission, current *policy.Policy) string {
 	because := fmt.Sprintf("forget_after has deleted the records of %s", trace.Name)
 	ofOptOuts := fmt.Sprintf("forget_after has deleted opt-outs of %s", trace.Name)
 

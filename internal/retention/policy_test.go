@@ -5,7 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 func TestCheckPolicy(t *testing.T) {
@@ -23,7 +24,7 @@ func TestCheckPolicy(t *testing.T) {
 
 	for _, c := range []struct {
 		name    string
-		deleted consent.Event // deleted on day 50
+		deleted event.Event // deleted on day 50
 		next    []string
 		want    string
 	}{
@@ -78,7 +79,7 @@ func TestCheckPolicy(t *testing.T) {
 // requireFault checks that err is a PolicyError that contains want, or nil if want is empty.
 func requireFault(t *testing.T, err error, want string) {
 	t.Helper()
-	_, isFault := errors.AsType[*consent.PolicyError](err)
+	_, isFault := errors.AsType[*policy.Error](err)
 	switch {
 	case want == "" && err == nil:
 	case want == "" || !isFault || !strings.Contains(err.Error(), want):
@@ -118,7 +119,7 @@ func TestCheckPolicyNamesOneDate(t *testing.T) {
 	longer := purpose("ads", "bases: [consent], expires_after: 60d, forget_after: 60d")
 	err := state.CheckPolicy(withPolicy(t, tenant, longer), nil, tenant.Policy)
 	requireFault(t, err, "expires_after on or after 2025-03-28")
-	if refused, ok := errors.AsType[*consent.PolicyError](err); ok && len(refused.Faults) > 1 {
+	if refused, ok := errors.AsType[*policy.Error](err); ok && len(refused.Faults) > 1 {
 		t.Errorf("CheckPolicy() faults = %v, want exactly one", refused.Faults)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 func TestExpired(t *testing.T) {
@@ -11,9 +12,9 @@ func TestExpired(t *testing.T) {
 		long = "bases: [consent], expires_after: 30d, forget_after: 90d"
 		// lived is the time after which every consent from day 0 has expired, allowing for clock
 		// skew.
-		lived = 30*day + consent.MaxClockSkew
+		lived = 30*day + event.MaxClockSkew
 	)
-	type events = []consent.Event
+	type events = []event.Event
 	ads := func(settings ...string) []string {
 		return []string{purpose("ads", append(settings, forgets)...)}
 	}
@@ -26,7 +27,7 @@ func TestExpired(t *testing.T) {
 	}{
 		{"consent", ads(), events{grant("ads", 0)}, lived},
 		{"refusal", ads(), events{refusal("ads", 0)}, lived},
-		{"request", ads(), events{event(consent.Requested, "ads", 0)}, lived},
+		{"request", ads(), events{eventOn(event.Requested, "ads", 0)}, lived},
 		{"last event", ads(), events{grant("ads", 0), refusal("ads", 7)}, 7*day + lived},
 		{"longer forget_after", []string{purpose("ads", long)}, events{grant("ads", 0)}, 90 * day},
 		{
@@ -52,7 +53,7 @@ func TestExpired(t *testing.T) {
 			events{grant("ads", 0), grant("stats", 0)}, never,
 		},
 		{"undeclared name", ads(), events{refusal("stats", 0)}, never},
-		{"objection", ads(), events{event(consent.Objected, "ads", 0)}, never},
+		{"objection", ads(), events{eventOn(event.Objected, "ads", 0)}, never},
 		{"own end date", ads(), events{grant("ads", 0, endsSoon)}, never},
 
 		{"consent with tcf", ads("tcf: [1]"), events{grant("ads", 0)}, lived},
@@ -115,25 +116,25 @@ func TestShortestPeriod(t *testing.T) {
 func TestIsPlain(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		event consent.Event
+		event event.Event
 		want  bool
 	}{
 		{"consent", grant("ads", 0), true},
 		{"TC string", grant("ads", 0, fromString), true},
-		{"request", event(consent.Requested, "ads", 0), true},
-		{"use", event(consent.Used, "ads", 0), true},
+		{"request", eventOn(event.Requested, "ads", 0), true},
+		{"use", eventOn(event.Used, "ads", 0), true},
 		{"refusal", refusal("ads", 0), true},
-		{"withdrawal", event(consent.Withdrawn, "ads", 0), true},
+		{"withdrawal", eventOn(event.Withdrawn, "ads", 0), true},
 
-		{"confirmation", event(consent.Confirmed, "ads", 0), false},
-		{"proof", event(consent.EvidenceAdded, "ads", 0), false},
+		{"confirmation", eventOn(event.Confirmed, "ads", 0), false},
+		{"proof", eventOn(event.EvidenceAdded, "ads", 0), false},
 		{"own end date", grant("ads", 0, endsSoon), false},
 		{"invalid consent", grant("ads", 0, preTicked), false},
 		{"undated refusal", refusal("ads", 0, undated), false},
-		{"objection", event(consent.Objected, "ads", 0), false},
-		{"lifting", event(consent.ObjectionLifted, "ads", 0), false},
-		{"retraction", consent.Event{Kind: consent.Retracted}, false},
-		{"unknown kind", consent.Event{Kind: 200}, false},
+		{"objection", eventOn(event.Objected, "ads", 0), false},
+		{"lifting", eventOn(event.ObjectionLifted, "ads", 0), false},
+		{"retraction", event.Event{Kind: event.Retracted}, false},
+		{"unknown kind", event.Event{Kind: 200}, false},
 	} {
 		if got := IsPlain(&c.event); got != c.want {
 			t.Errorf("IsPlain(%s) = %t, want %t", c.name, got, c.want)
@@ -142,10 +143,10 @@ func TestIsPlain(t *testing.T) {
 }
 
 func TestIsUndatedConsent(t *testing.T) {
-	endless := func(e *consent.Event) { e.Terms = consent.Terms{} }
+	endless := func(e *event.Event) { e.Terms = event.Terms{} }
 	for _, c := range []struct {
 		name  string
-		event consent.Event
+		event event.Event
 		want  bool
 	}{
 		{"undated", grant("ads", 0, undated), true},

@@ -4,6 +4,7 @@ import (
 	"maps"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // State is the replicated retention state, keyed by tenant number. It is immutable once published.
@@ -78,5 +79,5 @@ type Command struct {
 	// after that index are skipped until the next pass.
 	Scanned uint64
 
-	Subjects []consent.Pseudonym // in ascending order
+	Subjects []event.Pseudonym // in ascending order
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // Tenant is the replicated state of one tenant's retention. Its methods return changed copies, so
@@ -21,7 +23,7 @@ type Tenant struct {
 // Trace is what retention remembers about the records that it deleted, for one permission or
 // purpose. The name is stored as a string, because a restore changes name ids.
 type Trace struct {
-	Kind     consent.NameKind
+	Kind     event.NameKind
 	Name     string
 	IsOptOut bool // summarizes opt-outs rather than consents
 	// Newest is at least the time of the latest deleted event. Consents up to this time must stay
@@ -30,7 +32,7 @@ type Trace struct {
 }
 
 // toRuleKey returns the key of the retention rule for t's permission or purpose.
-func (t Trace) toRuleKey(names *consent.Names) ruleKey {
+func (t Trace) toRuleKey(names *event.Names) ruleKey {
 	return ruleKey{names.ID(t.Kind, t.Name), t.IsOptOut}
 }
 
@@ -55,12 +57,12 @@ func (t Tenant) Equal(other Tenant) bool {
 // WithDeleted returns a copy of t, updated for the deletion of the record that f describes. now is
 // the log entry's time. floor is a lower bound for Trace.Newest: see Command.Floor.
 func (t Tenant) WithDeleted(
-	f *consent.Footprint, names *consent.Names, floor, now consent.Time,
+	f *rules.Footprint, names *event.Names, floor, now consent.Time,
 ) Tenant {
 	t.FirstDeletion = cmp.Or(t.FirstDeletion, now)
 	t.LastDeletion = max(t.LastDeletion, now)
 
-	add := func(ids []consent.NameID, isOptOut bool) {
+	add := func(ids []event.NameID, isOptOut bool) {
 		for _, id := range ids {
 			kind, name := names.Name(id)
 			t.Traces = withTrace(t.Traces, Trace{kind, name, isOptOut, max(f.Newest, floor)})
@@ -89,7 +91,7 @@ func withTrace(traces []Trace, added Trace) []Trace {
 // retention has since deleted.
 func (t Tenant) Merge(backup Tenant) Tenant {
 	if backup.FirstDeletion != 0 {
-		t.FirstDeletion = min(cmp.Or(t.FirstDeletion, consent.MaxTime), backup.FirstDeletion)
+		t.FirstDeletion = min(cmp.Or(t.FirstDeletion, event.MaxTime), backup.FirstDeletion)
 	}
 	t.LastDeletion = max(t.LastDeletion, backup.LastDeletion)
 
@@ -101,7 +103,7 @@ func (t Tenant) Merge(backup Tenant) Tenant {
 
 // KnownFrom returns the time from which an id's history is known to be complete, or zero if it is
 // complete throughout. Deletions leave no per-id marker, so any id may have had an earlier record.
-// firstRecorded is the recording time of its oldest remaining event, or consent.MaxTime if there is
+// firstRecorded is the recording time of its oldest remaining event, or event.MaxTime if there is
 // none.
 func (t Tenant) KnownFrom(firstRecorded consent.Time) consent.Time {
 	if firstRecorded < t.FirstDeletion {

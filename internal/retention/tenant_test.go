@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
@@ -12,7 +14,7 @@ import (
 
 // afterDeleting creates one record per event, deletes them all on day n, and returns the resulting
 // state.
-func afterDeleting(t *testing.T, tenant *consent.Tenant, n int, events ...consent.Event) Tenant {
+func afterDeleting(t *testing.T, tenant *policy.Tenant, n int, events ...event.Event) Tenant {
 	t.Helper()
 	state := Tenant{Clock: StartClock(onDay(n))}
 	for _, e := range events {
@@ -37,8 +39,8 @@ func TestWithDeleted(t *testing.T) {
 	want := Tenant{
 		Clock: first.Clock, FirstDeletion: onDay(50), LastDeletion: onDay(60),
 		Traces: []Trace{
-			{consent.PermissionName, "ads", false, onDay(7)},
-			{consent.PurposeName, "ads", true, onDay(9)},
+			{event.PermissionName, "ads", false, onDay(7)},
+			{event.PurposeName, "ads", true, onDay(9)},
 		},
 	}
 	if !got.Equal(want) || got.Equal(first) {
@@ -53,7 +55,7 @@ func TestMergeKeepsTheNewestTraces(t *testing.T) {
 	states := rapid.Custom(func(t *rapid.T) (state Tenant) {
 		for _, n := range rapid.SliceOfN(rapid.IntRange(0, 9), 0, 6).Draw(t, "days") {
 			state.Traces = withTrace(state.Traces, Trace{
-				Kind:     rapid.SampledFrom([]consent.NameKind{1, 2}).Draw(t, "kind"),
+				Kind:     rapid.SampledFrom([]event.NameKind{1, 2}).Draw(t, "kind"),
 				Name:     rapid.SampledFrom([]string{"ads", "news"}).Draw(t, "name"),
 				IsOptOut: rapid.Bool().Draw(t, "isOptOut"), Newest: onDay(n),
 			})
@@ -102,7 +104,7 @@ func TestKnownFrom(t *testing.T) {
 		{"older than all deletions", state, onDay(5), 0},
 		{"between deletions", state, onDay(15), onDay(15)},
 		{"after all deletions", state, onDay(25), onDay(20)},
-		{"no event", state, consent.MaxTime, onDay(20)},
+		{"no event", state, event.MaxTime, onDay(20)},
 	} {
 		if got := c.state.KnownFrom(c.firstRecorded); got != c.want {
 			t.Errorf("%s: KnownFrom() = %s, want %s", c.name, got, c.want)

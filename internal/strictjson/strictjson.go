@@ -13,7 +13,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/suggest"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -167,7 +167,7 @@ func remedyForUnknown(key string, fields protoreflect.FieldDescriptors) string {
 	if len(names) == 0 {
 		return "send {}"
 	}
-	if nearest := consent.Nearest(key, names); nearest != "" {
+	if nearest := suggest.Nearest(key, names); nearest != "" {
 		return fmt.Sprintf("did you mean %q?", nearest)
 	}
 	return "expected one of " + strings.Join(names, ", ")

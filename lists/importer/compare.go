@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answerdiff"
+	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -243,8 +244,8 @@ func (s idSet) add(id string) bool {
 
 // hashID returns the same hash for all spellings of an id.
 func hashID(id string) uint64 {
-	id = consent.RestoreSubject(id)
-	if normalized, isUsable := consent.NormalizeSubject(id, false); isUsable {
+	id = subjectid.Restored(id)
+	if normalized, isUsable := subjectid.Normalize(id, false); isUsable {
 		id = normalized
 	}
 	return maphash.String(idSeed, id)

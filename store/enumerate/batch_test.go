@@ -7,6 +7,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/store"
 )
 
@@ -23,7 +26,7 @@ type batch struct {
 	stories   []story
 	requests  uint64
 
-	permissions []*consent.Permission    // indexed like questions
+	permissions []*policy.Permission     // indexed like questions
 	variants    map[string][]questionSet // decisions for each history, keyed by variant
 }
 
@@ -156,7 +159,7 @@ func (b *batch) undo(now consent.Time, number uint64) {
 }
 
 // requestID returns a new UUIDv7.
-func (b *batch) requestID(at consent.Time) (id consent.RequestID) {
+func (b *batch) requestID(at consent.Time) (id backend.RequestID) {
 	b.requests++
 	binary.BigEndian.PutUint64(id[:], uint64(at)<<16|7<<12)
 	binary.BigEndian.PutUint64(id[8:], 2<<62|b.requests)
@@ -176,7 +179,7 @@ func (b *batch) key(person, id int) store.Key {
 func (b *batch) bindPolicies() error {
 	current := b.replica.tenant()
 	for _, q := range b.questions {
-		parsed, err := consent.ParsePolicy([]byte(q.document(0)))
+		parsed, err := rules.ParsePolicy([]byte(q.document(0)))
 		if err != nil {
 			return err
 		}
@@ -190,7 +193,7 @@ func (b *batch) bindPolicies() error {
 }
 
 // records holds the record for each of a person's ids.
-type records [maxIDs]consent.Record
+type records [maxIDs]rules.Record
 
 func (b *batch) stored(person int) (r records) {
 	for id := range b.ids {
@@ -234,7 +237,7 @@ func (b *batch) decide(r *records, question, steps int) consent.Decision {
 	if q.yearsLater {
 		now = yearsLater
 	}
-	return consent.Decide(b.permissions[question], r[q.id], consent.Question{SimilarGoods: true}, now)
+	return rules.Decide(b.permissions[question], r[q.id], rules.Question{SimilarGoods: true}, now)
 }
 
 // allowedBy returns the set of checks that r allows after the given number of steps.

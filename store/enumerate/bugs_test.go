@@ -7,6 +7,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/store"
 )
 
@@ -108,11 +110,11 @@ func (r *buggyReplica) alter(now consent.Time, w *store.WriteCommand) {
 			e.Evidence.Reference = timeText(now)
 		case r.bug == datesAreIgnored:
 			e.OccurredAt = 0
-		case r.bug == erasureKeepsAge && e.Kind == consent.Erased:
-			e.Kind = consent.Withdrawn
-		case r.bug == revocationIsLost && e.Kind == consent.ObjectionLifted,
-			r.bug == retractionIsLost && e.Kind == consent.Retracted:
-			*e = consent.Event{Kind: consent.Unrestricted} // a no-op event
+		case r.bug == erasureKeepsAge && e.Kind == event.Erased:
+			e.Kind = event.Withdrawn
+		case r.bug == revocationIsLost && e.Kind == event.ObjectionLifted,
+			r.bug == retractionIsLost && e.Kind == event.Retracted:
+			*e = event.Event{Kind: event.Unrestricted} // a no-op event
 		}
 	}
 }
@@ -135,14 +137,14 @@ func (r *buggyReplica) preview(now consent.Time, w store.WriteCommand) store.Res
 	return r.replica.preview(now, w)
 }
 
-func (r *buggyReplica) withAlias(own, alias consent.Record) consent.Record {
+func (r *buggyReplica) withAlias(own, alias rules.Record) rules.Record {
 	if r.bug == consentIsShared && len(own) == 0 {
 		return alias
 	}
 	return r.replica.withAlias(own, alias)
 }
 
-func (r *buggyReplica) pastRecord(key store.Key, at consent.Time) (consent.Record, bool) {
+func (r *buggyReplica) pastRecord(key store.Key, at consent.Time) (rules.Record, bool) {
 	if r.bug == pastIsToday {
 		return r.record(key), true
 	}
@@ -159,7 +161,7 @@ func (r *buggyReplica) chooseExpired(now consent.Time) []store.Command {
 	return deletions
 }
 
-func (r *buggyReplica) record(key store.Key) consent.Record {
+func (r *buggyReplica) record(key store.Key) rules.Record {
 	record := r.replica.record(key)
 	if r.bug == raceIsLost && record.HasOptOut() && slices.Contains(r.chosen, key) {
 		return nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/protoevent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"google.golang.org/protobuf/encoding/protojson"
 )
 
@@ -26,7 +27,7 @@ func (t *topic) commands(h history, q question) []string {
 		if told.needsBackupBefore(s) {
 			lines = append(lines, "consentd cluster backup earlier.backup")
 		}
-		lines = append(lines, s.commands(q.policy)...)
+		lines = append(lines, s.commands(q.setting)...)
 	}
 
 	if t.has("renamed") || told.ever(func(s *step) bool { return s.has(lacking | oldName) }) {
@@ -47,7 +48,7 @@ func policyCommand(document string) string {
 	return fmt.Sprintf("printf %q > policy.yaml\nconsentd policy apply policy.yaml", document)
 }
 
-func (s *step) commands(p *policy) (lines []string) {
+func (s *step) commands(p *setting) (lines []string) {
 	switch s.verb {
 	case "restore":
 		return []string{"consentd cluster restore earlier.backup --replace"}
@@ -75,23 +76,23 @@ func (s *step) commands(p *policy) (lines []string) {
 	return lines
 }
 
-func (s *step) importCommand(e *consent.Event) string {
+func (s *step) importCommand(e *event.Event) string {
 	message := protoevent.Message(e)
 	message.Subject = idNames[s.id]
 	row := protojson.MarshalOptions{UseProtoNames: true}.Format(message)
 	return fmt.Sprintf("echo '%s' > list.ndjson\nconsentd import list.ndjson --format ndjson", row)
 }
 
-var methodNames = map[consent.Method]string{
-	consent.MethodWebForm:   "web_form",
-	consent.MethodPhone:     "phone",
-	consent.MethodBanner:    "banner",
-	consent.MethodPreTicked: "pre_ticked",
+var methodNames = map[event.Method]string{
+	event.MethodWebForm:   "web_form",
+	event.MethodPhone:     "phone",
+	event.MethodBanner:    "banner",
+	event.MethodPreTicked: "pre_ticked",
 }
 
-func (s *step) recordCommand(e *consent.Event) string {
+func (s *step) recordCommand(e *event.Event) string {
 	command := cmp.Or(eventVerbs[s.verb].command, "set")
-	if e.Kind == consent.Confirmed {
+	if e.Kind == event.Confirmed {
 		command = "confirm"
 	}
 
@@ -107,10 +108,10 @@ func (s *step) recordCommand(e *consent.Event) string {
 		}
 	}
 
-	add(e.Kind == consent.AttributesSet, factVerbs[s.verb].arguments)
+	add(e.Kind == event.AttributesSet, factVerbs[s.verb].arguments)
 	add(e.Attributes.LastSale != nil, "last_sale="+s.saleDay().Std().UTC().Format(time.DateOnly))
-	add(e.Objection == consent.ObjectionMarketing, "--marketing")
-	add(e.Objection == consent.ObjectionProfiling, "objection=profiling")
+	add(e.Objection == event.ObjectionMarketing, "--marketing")
+	add(e.Objection == event.ObjectionProfiling, "objection=profiling")
 	add(e.Terms.ValidFrom != 0, "valid_from="+timeText(e.Terms.ValidFrom))
 	add(e.Terms.ExpiresAt != 0, "expires_at="+timeText(e.Terms.ExpiresAt))
 	add(e.Terms.OverridesRestriction, "overrides_restriction=true")

@@ -11,6 +11,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/store"
 )
 
@@ -35,7 +38,7 @@ const (
 
 // newsSettings describes one version of the test policy.
 type newsSettings struct {
-	*policy
+	*setting
 	channel string
 
 	lacksKey, isLong, isRemoved bool
@@ -50,10 +53,10 @@ var amendments = map[string]func(*newsSettings){
 	"endless":    func(s *newsSettings) { s.neverExpires = true },
 	"unkey":      func(s *newsSettings) { s.lacksKey = true },
 	"extend":     func(s *newsSettings) { s.isLong = true },
-	"addbasis":   func(s *newsSettings) { s.policy = policyNamed("either") },
-	"addtcf":     func(s *newsSettings) { s.policy = policyNamed("tcf") },
-	"adddoi":     func(s *newsSettings) { s.policy = policyNamed("doi") },
-	"dropproof":  func(s *newsSettings) { s.policy = policyNamed("lax") },
+	"addbasis":   func(s *newsSettings) { s.setting = policyNamed("either") },
+	"addtcf":     func(s *newsSettings) { s.setting = policyNamed("tcf") },
+	"adddoi":     func(s *newsSettings) { s.setting = policyNamed("doi") },
+	"dropproof":  func(s *newsSettings) { s.setting = policyNamed("lax") },
 	"rename":     func(s *newsSettings) { s.channel = "mail" },
 	"addchannel": func(s *newsSettings) { s.hasSMS = true },
 	"advertise":  func(s *newsSettings) { s.mailsCustomers = true },
@@ -61,8 +64,8 @@ var amendments = map[string]func(*newsSettings){
 	"readd":      func(s *newsSettings) { s.isRemoved = false },
 }
 
-func policyNamed(name string) *policy {
-	return policies[slices.IndexFunc(policies, func(p *policy) bool { return p.name == name })]
+func policyNamed(name string) *setting {
+	return policies[slices.IndexFunc(policies, func(p *setting) bool { return p.name == name })]
 }
 
 func (s *newsSettings) file() string {
@@ -102,7 +105,7 @@ func (t *topic) questionsOfForgetting() (questions []question) {
 		for id := range 2 {
 			for options := range 4 {
 				questions = append(questions, question{
-					policy: first, id: id, about: about,
+					setting: first, id: id, about: about,
 					withAlias: options&1 != 0, withString: options&2 != 0,
 				})
 			}
@@ -229,8 +232,8 @@ func (p *pairs) beyondLimits(person int) (excused questionSet) {
 func (p *pairs) noteWritten(keyed *store.KeyedEvent) {
 	e := &keyed.Event
 	isUntimed := e.OccurredAt == 0 || e.Stamped || e.Undated
-	isPartOfConsent := e.Kind == consent.Granted || e.Kind == consent.Confirmed ||
-		e.Kind == consent.EvidenceAdded
+	isPartOfConsent := e.Kind == event.Granted || e.Kind == event.Confirmed ||
+		e.Kind == event.EvidenceAdded
 	if !isUntimed || !isPartOfConsent || e.IsDenial() {
 		return
 	}
@@ -257,7 +260,7 @@ func (s *search) replayPairs(histories []history) *pairs {
 	p.replica.open(vfs.NewMem(), false)
 
 	first := newsSettings{
-		policy: s.policies[0], channel: s.policies[0].channel(), lacksKey: s.has("latekey"),
+		setting: s.policies[0], channel: s.policies[0].channel(), lacksKey: s.has("latekey"),
 	}
 	var puts []store.Command
 	for i, h := range histories {
@@ -336,8 +339,8 @@ func (p *pairs) applyAny(now consent.Time, commands []store.Command) {
 	}
 }
 
-func isUndatedImport(e consent.RecordedEvent) bool {
-	return e.Event.Kind == consent.Granted && e.Event.Undated && e.Import != 0
+func isUndatedImport(e backend.RecordedEvent) bool {
+	return e.Event.Kind == event.Granted && e.Event.Undated && e.Import != 0
 }
 
 // personOf returns the person index that batch.key encoded in key.
@@ -417,7 +420,7 @@ func (p *pairs) writes(now consent.Time, index int) (commands []store.Command) {
 }
 
 // complete sets the event fields that are specific to "forgets" topics.
-func (s *step) complete(e *consent.Event, settings *newsSettings) {
+func (s *step) complete(e *event.Event, settings *newsSettings) {
 	if s.written.has(stamped) {
 		e.OccurredAt, e.Stamped = s.arrived, true
 	}
@@ -427,7 +430,7 @@ func (s *step) complete(e *consent.Event, settings *newsSettings) {
 
 	switch {
 	case s.has(ofPurpose):
-		e.Scope = consent.Scope{Purposes: []string{"news"}}
+		e.Scope = event.Scope{Purposes: []string{"news"}}
 	case s.has(offers) || s.isBlocking || e.Scope.IsEmpty():
 	default: // consents use the channel's current name
 		e.Scope.Permissions = []string{"news/" + settings.channel}
@@ -439,12 +442,12 @@ func (p *pairs) answersOf(person int) (allowed questionSet) {
 	t := p.replica.tenants()[tenantOf(person)]
 	now := p.timeAfter(len(p.stories[0]))
 
-	var alone, withAlias [2]consent.Record
+	var alone, withAlias [2]rules.Record
 	for id := range alone {
 		alone[id] = p.replica.record(p.key(person, id))
 	}
 	for id := range alone {
-		withAlias[id] = alone[id].WithFurtherIDs([]consent.Record{alone[1-id]}, t)
+		withAlias[id] = alone[id].WithFurtherIDs([]rules.Record{alone[1-id]}, t)
 	}
 
 	for i, q := range p.questions {
@@ -457,11 +460,11 @@ func (p *pairs) answersOf(person int) (allowed questionSet) {
 		if q.withAlias {
 			record = withAlias[q.id]
 		}
-		asked := consent.Question{SimilarGoods: true}
+		asked := rules.Question{SimilarGoods: true}
 		if q.withString && permission.TCF != 0 {
-			asked.Signal = consent.Signal{Kind: consent.SignalGiven, At: now - hour}
+			asked.Signal = rules.Signal{Kind: rules.SignalGiven, At: now - hour}
 		}
-		if consent.Decide(permission, record, asked, now).Allowed {
+		if rules.Decide(permission, record, asked, now).Allowed {
 			allowed |= 1 << i
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // letter is one kind of step in a history. Its notation is a verb, followed by ids (a, b, c) and
@@ -20,7 +20,7 @@ type letter struct {
 	verb  string
 	ids   []int
 	words word
-	event consent.Event // template without a timestamp or reference
+	event event.Event // template without a timestamp or reference
 
 	hasTarget     bool // refers to an earlier step with "#"
 	isBlocking    bool
@@ -30,65 +30,65 @@ type letter struct {
 // eventVerbs maps each verb that records an event to its event kind and "consentd record"
 // subcommand.
 var eventVerbs = map[string]struct {
-	kind    consent.EventKind
+	kind    event.Kind
 	command string
 }{
-	"grant":      {consent.Granted, "grant"},
-	"request":    {consent.Requested, "request"},
-	"confirm":    {consent.Confirmed, "confirm"},
-	"evidence":   {consent.EvidenceAdded, "evidence"},
-	"use":        {consent.Used, "use"},
-	"refuse":     {consent.Refused, "refuse"},
-	"withdraw":   {consent.Withdrawn, "withdraw"},
-	"object":     {consent.Objected, "object"},
-	"gpc":        {consent.Objected, "object"}, // Global Privacy Control; records two objections
-	"lift":       {consent.ObjectionLifted, "lift-objection"},
-	"invalidate": {consent.Invalidated, "invalidate"},
-	"suppress":   {consent.Suppressed, "suppress"},
-	"unsuppress": {consent.Unsuppressed, "unsuppress"},
-	"erase":      {consent.Erased, "erase"},
-	"bounce":     {consent.Undeliverable, "undeliverable"},
-	"deliver":    {consent.Deliverable, "deliverable"},
-	"restrict":   {consent.Restricted, "restrict"},
-	"unrestrict": {consent.Unrestricted, "unrestrict"},
-	"link":       {consent.Linked, "link"},
-	"unlink":     {consent.Unlinked, "unlink"},
-	"never":      {consent.Retracted, "unlink"}, // retracts a mistaken link
-	"retract":    {consent.Retracted, "retract"},
+	"grant":      {event.Granted, "grant"},
+	"request":    {event.Requested, "request"},
+	"confirm":    {event.Confirmed, "confirm"},
+	"evidence":   {event.EvidenceAdded, "evidence"},
+	"use":        {event.Used, "use"},
+	"refuse":     {event.Refused, "refuse"},
+	"withdraw":   {event.Withdrawn, "withdraw"},
+	"object":     {event.Objected, "object"},
+	"gpc":        {event.Objected, "object"}, // Global Privacy Control; records two objections
+	"lift":       {event.ObjectionLifted, "lift-objection"},
+	"invalidate": {event.Invalidated, "invalidate"},
+	"suppress":   {event.Suppressed, "suppress"},
+	"unsuppress": {event.Unsuppressed, "unsuppress"},
+	"erase":      {event.Erased, "erase"},
+	"bounce":     {event.Undeliverable, "undeliverable"},
+	"deliver":    {event.Deliverable, "deliverable"},
+	"restrict":   {event.Restricted, "restrict"},
+	"unrestrict": {event.Unrestricted, "unrestrict"},
+	"link":       {event.Linked, "link"},
+	"unlink":     {event.Unlinked, "unlink"},
+	"never":      {event.Retracted, "unlink"}, // retracts a mistaken link
+	"retract":    {event.Retracted, "retract"},
 }
 
 // factVerbs maps each verb that sets attributes to those attributes and the equivalent "consentd
 // record set" arguments.
 var factVerbs = map[string]struct {
-	facts     consent.Attributes
+	facts     event.Attributes
 	arguments string
 }{
 	"sale": {
-		consent.Attributes{
-			Relationship:    consent.RelationshipCustomer,
+		event.Attributes{
+			Relationship:    event.RelationshipCustomer,
 			AddressFromSale: new(true), OptOutNoticeGiven: new(true),
 		},
 		"relationship=customer address_from_sale=true opt_out_notice_given=true",
 	},
-	"contract": {consent.Attributes{ContractActive: new(true)}, "contract_active=true"},
-	"cancel":   {consent.Attributes{ContractActive: new(false)}, "contract_active=false"},
-	"guardian": {consent.Attributes{GuardianAuthorised: new(true)}, "guardian_authorised=true"},
-	"veto":     {consent.Attributes{GuardianAuthorised: new(false)}, "guardian_authorised=false"},
+	"contract": {event.Attributes{ContractActive: new(true)}, "contract_active=true"},
+	"cancel":   {event.Attributes{ContractActive: new(false)}, "contract_active=false"},
+	"guardian": {event.Attributes{GuardianAuthorised: new(true)}, "guardian_authorised=true"},
+	"veto":     {event.Attributes{GuardianAuthorised: new(false)}, "guardian_authorised=false"},
 	"child":    {bornIn(2020), "birth_date=2020-01-01"},
-	"teen":     {consent.Attributes{BirthDate: &teenBirthDate}, "birth_date=1998-12-01"},
+	"teen":     {event.Attributes{BirthDate: &teenBirthDate}, "birth_date=1998-12-01"},
 	"adult":    {bornIn(1980), "birth_date=1980-01-01"},
-	"germany":  {consent.Attributes{Country: new("DE")}, "country=DE"},
-	"consumer": {consent.Attributes{Business: new(false)}, "business=false"},
-	"poland":   {consent.Attributes{Country: new("PL")}, "country=PL"},
-	"nowhere":  {consent.Attributes{Country: new("")}, "country=none"},
+	"germany":  {event.Attributes{Country: new("DE")}, "country=DE"},
+	"consumer": {event.Attributes{Business: new(false)}, "business=false"},
+	"poland":   {event.Attributes{Country: new("PL")}, "country=PL"},
+	"nowhere":  {event.Attributes{Country: new("")}, "country=none"},
 }
 
 // teenBirthDate makes a person 17 years old in steps with the longAgo modifier, and an adult in all
 // other steps.
-var teenBirthDate = consent.Date{Year: 1998, Month: 12, Day: 1}
+var teenBirthDate = event.Date{Year: 1998, Month: 12, Day: 1}
 
-func bornIn(year uint16) consent.Attributes {
-	return consent.Attributes{BirthDate: &consent.Date{Year: year, Month: 1, Day: 1}}
+func bornIn(year uint16) event.Attributes {
+	return event.Attributes{BirthDate: &event.Date{Year: year, Month: 1, Day: 1}}
 }
 
 // isReplay reports whether l replays an earlier event, either with its date (again#), without its
@@ -223,18 +223,18 @@ func (l *letter) validate() error {
 	}
 }
 
-func (l *letter) newEvent() consent.Event {
-	e := consent.Event{Kind: eventVerbs[l.verb].kind, Evidence: l.evidence()}
+func (l *letter) newEvent() event.Event {
+	e := event.Event{Kind: eventVerbs[l.verb].kind, Evidence: l.evidence()}
 	if verb, isFact := factVerbs[l.verb]; isFact {
-		e.Kind = consent.AttributesSet
+		e.Kind = event.AttributesSet
 		e.Attributes = verb.facts
 	}
 
 	switch {
 	case l.has(toMarketing):
-		e.Objection = consent.ObjectionMarketing
+		e.Objection = event.ObjectionMarketing
 	case l.has(toProfiling):
-		e.Objection = consent.ObjectionProfiling
+		e.Objection = event.ObjectionProfiling
 	case l.has(starts):
 		e.Terms.ValidFrom = ownDate
 	case l.has(ends):
@@ -261,10 +261,10 @@ func (l *letter) scope(permission string) []string {
 	}
 }
 
-func (l *letter) evidence() consent.Evidence {
-	e := consent.Evidence{Source: "crm"}
+func (l *letter) evidence() event.Evidence {
+	e := event.Evidence{Source: "crm"}
 	if l.is("grant", "confirm", "evidence") {
-		e.Method = consent.MethodWebForm
+		e.Method = event.MethodWebForm
 		e.NoticeVersion = 3
 	}
 
@@ -272,13 +272,13 @@ func (l *letter) evidence() consent.Evidence {
 	case l.has(assumed):
 		e.Source = ""
 	case l.has(noProof):
-		e.Method = consent.MethodUnknown
+		e.Method = event.MethodUnknown
 	case l.has(preTicked):
-		e.Method = consent.MethodPreTicked
+		e.Method = event.MethodPreTicked
 	case l.has(tcString):
-		e.Method = consent.MethodBanner
+		e.Method = event.MethodBanner
 	case l.has(byPhone):
-		e.Method = consent.MethodPhone
+		e.Method = event.MethodPhone
 	}
 
 	if l.has(noticeHash) {

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // links models which ids belong to the same person, as specified in docs/ids.md.
@@ -80,7 +81,7 @@ func (v *view) readLinks() {
 			}
 		}
 	}
-	v.noteLinked(current, consent.MaxTime)
+	v.noteLinked(current, event.MaxTime)
 }
 
 func (l *links) noteLinked(p persons, until consent.Time) {
@@ -180,7 +181,7 @@ func (l *links) nameAlias() {
 
 func (l *links) hasNewOwner() bool { return l.reassignedAt != [maxIDs]consent.Time{} }
 
-func (l *links) areLinked(x, y int) bool { return l.shares(x, y, consent.MaxTime) }
+func (l *links) areLinked(x, y int) bool { return l.shares(x, y, event.MaxTime) }
 
 // shares reports whether an event recorded under id y at the given time applies to id x. This is
 // the case if the ids were linked at that time or later.

@@ -11,7 +11,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/store"
 )
 
@@ -24,12 +28,12 @@ type replica interface {
 	tryApply(now consent.Time, commands ...store.Command) []store.Result
 	chooseExpired(now consent.Time) []store.Command
 
-	tenant() *consent.Tenant
-	tenants() map[string]*consent.Tenant
-	record(key store.Key) consent.Record
-	withAlias(own, alias consent.Record) consent.Record
-	pastRecord(key store.Key, at consent.Time) (r consent.Record, isKnown bool)
-	history(key store.Key) []consent.RecordedEvent
+	tenant() *policy.Tenant
+	tenants() map[string]*policy.Tenant
+	record(key store.Key) rules.Record
+	withAlias(own, alias rules.Record) rules.Record
+	pastRecord(key store.Key, at consent.Time) (r rules.Record, isKnown bool)
+	history(key store.Key) []backend.RecordedEvent
 	imported(number uint64) []store.Key
 
 	snapshot() []byte
@@ -70,7 +74,7 @@ func (r *realReplica) apply(now consent.Time, commands ...store.Command) {
 // tryApply applies one log entry. Unlike apply, it doesn't fail the test if a command is rejected.
 func (r *realReplica) tryApply(now consent.Time, commands ...store.Command) []store.Result {
 	for i := range commands {
-		commands[i].Rules = consent.NewestRules
+		commands[i].Rules = version.NewestRules
 	}
 	times := store.EntryTimes{Stamp: now, Now: now, DueBy: now}
 
@@ -94,7 +98,7 @@ func (r *realReplica) chooseExpired(now consent.Time) (deletions []store.Command
 	return deletions
 }
 
-func (r *realReplica) tenants() map[string]*consent.Tenant { return r.store.Head().Tenants }
+func (r *realReplica) tenants() map[string]*policy.Tenant { return r.store.Head().Tenants }
 
 func (r *realReplica) preview(now consent.Time, w store.WriteCommand) store.Result {
 	result, err := r.store.Preview(w, now)
@@ -102,18 +106,18 @@ func (r *realReplica) preview(now consent.Time, w store.WriteCommand) store.Resu
 	return result
 }
 
-func (r *realReplica) tenant() *consent.Tenant { return r.store.Head().Tenants[tenant] }
+func (r *realReplica) tenant() *policy.Tenant { return r.store.Head().Tenants[tenant] }
 
-func (r *realReplica) record(key store.Key) consent.Record {
+func (r *realReplica) record(key store.Key) rules.Record {
 	return slices.Clone(r.store.Record(key, &r.buffer))
 }
 
 // withAlias merges two records the way the server does for a check with --also.
-func (r *realReplica) withAlias(own, alias consent.Record) consent.Record {
-	return own.WithFurtherIDs([]consent.Record{alias}, r.tenant())
+func (r *realReplica) withAlias(own, alias rules.Record) rules.Record {
+	return own.WithFurtherIDs([]rules.Record{alias}, r.tenant())
 }
 
-func (r *realReplica) pastRecord(key store.Key, at consent.Time) (consent.Record, bool) {
+func (r *realReplica) pastRecord(key store.Key, at consent.Time) (rules.Record, bool) {
 	past, err := r.store.PastRecord(r.tenant(), key, at)
 	if errors.Is(err, consent.ErrPastUnknown) {
 		return nil, false
@@ -122,8 +126,8 @@ func (r *realReplica) pastRecord(key store.Key, at consent.Time) (consent.Record
 	return past.Then.Served, true
 }
 
-func (r *realReplica) history(key store.Key) []consent.RecordedEvent {
-	events, _, err := r.store.History(key, consent.HistoryPage{Limit: 100})
+func (r *realReplica) history(key store.Key) []backend.RecordedEvent {
+	events, _, err := r.store.History(key, backend.HistoryPage{Limit: 100})
 	must(r.t, err)
 	return events
 }

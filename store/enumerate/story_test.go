@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // Each duration is either shorter than the interval between steps or longer than a whole history,
@@ -58,7 +59,7 @@ func (t *topic) tell(told story, h history) (story, bool) {
 			s.at -= nineYears
 		}
 		if l.has(ahead) {
-			s.at += consent.MaxClockSkew
+			s.at += event.MaxClockSkew
 		}
 		if l.has(bareDate) {
 			s.at = startOfDay(s.at)

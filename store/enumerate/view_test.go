@@ -2,6 +2,7 @@ package enumerate
 
 import (
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // clockSkew is the maximum tolerated difference between two systems' clocks.
@@ -73,7 +74,7 @@ func (v *view) replaysRetracted(s *step) bool {
 			return s.onlyRestricts && isTwin(s, twin) && v.isRetracted(twin)
 		}))
 	case "copy": // retracting an earlier copy also retracts its later duplicates
-		return s.event.Kind != consent.AttributesSet && v.story[:s.index].ever(func(c *step) bool {
+		return s.event.Kind != event.AttributesSet && v.story[:s.index].ever(func(c *step) bool {
 			return c.written == s.written && c.target == s.target && v.isRetracted(c)
 		})
 	case "confirm": // a second confirmation of a form replays the first

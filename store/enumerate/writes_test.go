@@ -5,12 +5,14 @@ import (
 	"strconv"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/store"
 )
 
 // events returns the step's events in the form that the server passes to the store. For links and
 // retractions, the caller must fill in the fields that depend on the store.
-func (s *step) events() []consent.Event {
+func (s *step) events() []event.Event {
 	e := s.event
 	if s.form != 0 {
 		e.Evidence.Reference = "forms/" + strconv.Itoa(s.form)
@@ -24,7 +26,7 @@ func (s *step) events() []consent.Event {
 		e.SaleDayAssumed = true
 	case s.is("sale"):
 		y, m, d := s.saleDay().Std().UTC().Date()
-		e.Attributes.LastSale = &consent.Date{Year: uint16(y), Month: uint8(m), Day: uint8(d)}
+		e.Attributes.LastSale = &event.Date{Year: uint16(y), Month: uint8(m), Day: uint8(d)}
 	case s.is("grant") && s.has(tcString):
 		s.setDatesOfString(&e)
 	}
@@ -32,17 +34,17 @@ func (s *step) events() []consent.Event {
 	companion := e
 	switch {
 	case s.has(confirmed):
-		companion.Kind = consent.Confirmed
-		companion.Terms = consent.Terms{}
+		companion.Kind = event.Confirmed
+		companion.Terms = event.Terms{}
 	case s.is("gpc"):
-		companion.Objection = consent.ObjectionProfiling
+		companion.Objection = event.ObjectionProfiling
 	default:
-		return []consent.Event{e}
+		return []event.Event{e}
 	}
-	return []consent.Event{e, companion}
+	return []event.Event{e, companion}
 }
 
-func (s *step) setTime(e *consent.Event) {
+func (s *step) setTime(e *event.Event) {
 	switch {
 	case s.hasTime:
 		e.OccurredAt = s.at
@@ -57,7 +59,7 @@ func (s *step) setTime(e *consent.Event) {
 
 // setDatesOfString sets the dates of a consent derived from a TC string, as described in
 // consent/decide_recorded_string.go.
-func (s *step) setDatesOfString(e *consent.Event) {
+func (s *step) setDatesOfString(e *event.Event) {
 	date := startOfDay(s.firstAt)
 	switch {
 	case s.has(after):
@@ -116,7 +118,7 @@ func (b *batch) retractions(person int, told story, s *step) (events []store.Key
 	key := b.key(person, s.id)
 	recorded := b.replica.history(key)
 
-	var mistakes []consent.EventID
+	var mistakes []event.ID
 	if s.is("never") {
 		mistakes = linksWith(recorded, b.key(person, s.ids[1]))
 	} else {
@@ -129,17 +131,17 @@ func (b *batch) retractions(person int, told story, s *step) (events []store.Key
 	}
 
 	for _, id := range mistakes {
-		events = append(events, store.KeyedEvent{Key: key, Event: consent.Event{
-			Kind:       consent.Retracted,
-			Retraction: consent.Retraction{Of: id, Reason: "a mistake", Author: "desk"},
+		events = append(events, store.KeyedEvent{Key: key, Event: event.Event{
+			Kind:       event.Retracted,
+			Retraction: event.Retraction{Of: id, Reason: "a mistake", Author: "desk"},
 		}})
 	}
 	return events
 }
 
 // linksWith returns the IDs of the unretracted events that link to other.
-func linksWith(recorded []consent.RecordedEvent, other store.Key) (ids []consent.EventID) {
-	retracted := map[consent.EventID]bool{}
+func linksWith(recorded []backend.RecordedEvent, other store.Key) (ids []event.ID) {
+	retracted := map[event.ID]bool{}
 	for _, r := range recorded {
 		retracted[r.Event.Retraction.Of] = true
 	}

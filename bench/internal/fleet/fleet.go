@@ -10,17 +10,17 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/consentd/consentd/cache"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/rules"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 // Options configure a Fleet. All fields but Conn are required.
@@ -159,7 +159,7 @@ func (m *member) check(
 		return answer, apierrors.UnknownPermission(tenant, m.fleet.o.Permission)
 	}
 
-	var record consent.Record
+	var record rules.Record
 	view, record, answer.IsHit = m.near.Held(tenant, subject)
 	if !answer.IsHit {
 		if view, record, err = m.near.Look(ctx, tenant, subject); err != nil {
@@ -172,7 +172,7 @@ func (m *member) check(
 	if !fresh {
 		return answer, cmp.Or(m.near.LostWrites(), consent.ErrStale)
 	}
-	decision := consent.DecideWithin(permission, record, consent.Question{}, moment.Times)
+	decision := rules.DecideWithin(permission, record, rules.Question{}, moment.Times)
 	answer.Allowed = decision.Allowed
 	return answer, nil
 }

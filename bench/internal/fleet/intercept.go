@@ -5,10 +5,9 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"google.golang.org/grpc"
-
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc"
 )
 
 // foldedBuckets is the number of invalidation buckets that each simulated cache uses. Bucket
@@ -72,7 +71,7 @@ func (s *changeStream) RecvMsg(message any) error {
 // foldFill reduces a fetched record's invalidation bucket number modulo foldedBuckets. It leaves an
 // out-of-range number unchanged, so that the cache rejects it.
 func foldFill(fill *consentv1.FillResponse) {
-	if fill.GetBucket() < consent.Buckets {
+	if fill.GetBucket() < event.Buckets {
 		fill.Bucket %= foldedBuckets
 	}
 }
@@ -86,7 +85,7 @@ func foldChanges(encoded []byte) []byte {
 	for rest := encoded; len(rest) > 0; {
 		difference, n := binary.Uvarint(rest)
 		isDuplicate := difference == 0 && len(buckets) > 0
-		if n <= 0 || isDuplicate || difference >= consent.Buckets-bucket {
+		if n <= 0 || isDuplicate || difference >= event.Buckets-bucket {
 			return encoded
 		}
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/watchtest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -18,7 +18,7 @@ func TestFoldChanges(t *testing.T) {
 		"low buckets":    {[]uint32{0, 5, n - 1}, []uint32{0, 5, n - 1}},
 		"another order":  {[]uint32{7, n + 3, 2 * n}, []uint32{0, 3, 7}},
 		"a collision":    {[]uint32{7, n + 7, 2*n + 7}, []uint32{7}},
-		"highest bucket": {[]uint32{consent.Buckets - 1}, []uint32{n - 1}},
+		"highest bucket": {[]uint32{event.Buckets - 1}, []uint32{n - 1}},
 	} {
 		got := foldChanges(watchtest.EncodeBuckets(test.buckets))
 		if want := watchtest.EncodeBuckets(test.want); !bytes.Equal(got, want) {
@@ -33,7 +33,7 @@ func TestInvalidBucketsStay(t *testing.T) {
 	for name, encoded := range map[string][]byte{
 		"truncated":    append(first, 0x80),
 		"duplicate":    append(first, 0),
-		"out of range": binary.AppendUvarint(first, consent.Buckets-foldedBuckets-1),
+		"out of range": binary.AppendUvarint(first, event.Buckets-foldedBuckets-1),
 		"overflow":     binary.AppendUvarint(first, 1<<64-1),
 	} {
 		if got := foldChanges(encoded); !bytes.Equal(got, encoded) {
@@ -41,8 +41,8 @@ func TestInvalidBucketsStay(t *testing.T) {
 		}
 	}
 
-	fill := &consentv1.FillResponse{Bucket: consent.Buckets}
-	if foldFill(fill); fill.GetBucket() != consent.Buckets {
+	fill := &consentv1.FillResponse{Bucket: event.Buckets}
+	if foldFill(fill); fill.GetBucket() != event.Buckets {
 		t.Errorf("foldFill() changed an invalid bucket to %d, want it unchanged", fill.GetBucket())
 	}
 }

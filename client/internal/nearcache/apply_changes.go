@@ -10,6 +10,8 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
@@ -17,10 +19,10 @@ import (
 // publisher is the part of the cache that the change stream updates.
 type publisher interface {
 	Reached() consent.Revision
-	Reset(at consent.Revision, tenants map[string]*consent.Tenant)
-	Advance(position uint64, buckets []uint32, tenants []*consent.Tenant)
+	Reset(at consent.Revision, tenants map[string]*policy.Tenant)
+	Advance(position uint64, buckets []uint32, tenants []*policy.Tenant)
 	Prove(asOf time.Time, bound time.Duration)
-	SyncClock(asked time.Time, then consent.Interval)
+	SyncClock(asked time.Time, then rules.Interval)
 }
 
 // reader applies the messages of one change stream to the cache.
@@ -62,7 +64,7 @@ type reader struct {
 // resetParts accumulates a cache reset that may span several messages.
 type resetParts struct {
 	at      consent.Revision
-	tenants map[string]*consent.Tenant
+	tenants map[string]*policy.Tenant
 }
 
 // DefaultTenant is the tenant that an empty name refers to.
@@ -149,7 +151,7 @@ func (r *reader) hasCaughtUp() bool {
 func (r *reader) reset(m *consentv1.WatchReset) error {
 	at := consent.Revision{Epoch: m.GetEpoch(), Index: m.GetPosition()}
 	if r.parts == nil {
-		r.parts = &resetParts{at: at, tenants: map[string]*consent.Tenant{}}
+		r.parts = &resetParts{at: at, tenants: map[string]*policy.Tenant{}}
 	}
 	if at.Epoch == 0 || at.Index == 0 || at != r.parts.at {
 		return fmt.Errorf("%w: reset has an invalid position %d or epoch %d", errSequence,
@@ -206,7 +208,7 @@ func (r *reader) applyChanges(m *consentv1.WatchChanges) error {
 	if r.buckets, err = appendBuckets(r.buckets[:0], m.GetBuckets()); err != nil {
 		return err
 	}
-	tenants := make([]*consent.Tenant, len(m.GetTenants()))
+	tenants := make([]*policy.Tenant, len(m.GetTenants()))
 	for i, t := range m.GetTenants() {
 		if tenants[i], err = r.tenant(t, at.Epoch); err != nil {
 			return err
@@ -229,7 +231,7 @@ func (r *reader) applyChanges(m *consentv1.WatchChanges) error {
 
 // tenant decodes a tenant. It rejects a tenant that wasn't requested, because the stream wouldn't
 // report changes to that tenant's subjects.
-func (r *reader) tenant(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant, error) {
+func (r *reader) tenant(m *consentv1.WatchTenant, epoch uint64) (*policy.Tenant, error) {
 	asked := func(name string) bool { return cmp.Or(name, DefaultTenant) == m.GetName() }
 	if len(r.tenants) > 0 && !slices.ContainsFunc(r.tenants, asked) {
 		return nil, fmt.Errorf("%w: unrequested tenant", errSequence)
@@ -253,7 +255,7 @@ func (r *reader) pong(m *consentv1.WatchPong) error {
 		r.bounds.everywhere.Store(int64(max(bound, m.GetEverywhereWithin().AsDuration())))
 	}
 	if first, last := m.GetEarliestTime(), m.GetLatestTime(); first.IsValid() && last.IsValid() {
-		r.cache.SyncClock(ping.sentAt, consent.Interval{
+		r.cache.SyncClock(ping.sentAt, rules.Interval{
 			Earliest: consent.TimeOf(first.AsTime()),
 			Latest:   consent.TimeOf(last.AsTime()),
 		})

@@ -12,6 +12,9 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/freshness"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/watchtest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/go-cmp/cmp"
@@ -75,9 +78,9 @@ func TestReaderPublishes(t *testing.T) {
 		p.ChannelID != 0 {
 		t.Errorf("Permission(newsletter) = %+v, want ID 1, PurposeID 2, ChannelID 0", p)
 	}
-	r.mustApply(t, watchtest.Changes(12, []uint32{0, 5, consent.Buckets - 1}),
+	r.mustApply(t, watchtest.Changes(12, []uint32{0, 5, event.Buckets - 1}),
 		watchtest.Changes(15, nil, watchtest.Tenant("b", 2, 1)))
-	if want := []uint32{0, 5, consent.Buckets - 1}; rec.at.Index != 15 ||
+	if want := []uint32{0, 5, event.Buckets - 1}; rec.at.Index != 15 ||
 		!slices.Equal(rec.changedBuckets, want) || rec.tenants["b"].Policy == nil {
 		t.Errorf("got index %d, changed buckets %v, policy %v, want 15, %v, non-nil",
 			rec.at.Index, rec.changedBuckets, rec.tenants["b"].Policy, want)
@@ -297,7 +300,7 @@ func TestReaderRejectsInvalidMessages(t *testing.T) {
 		},
 		{
 			name: "bucket out of range", good: messages(watchtest.Reset(7, 10)),
-			bad: watchtest.Changes(11, []uint32{1, consent.Buckets}), want: errBuckets,
+			bad: watchtest.Changes(11, []uint32{1, event.Buckets}), want: errBuckets,
 		},
 		{
 			name: "buckets that wrap around", good: messages(watchtest.Reset(7, 10)),
@@ -350,7 +353,7 @@ func TestReaderRejectsInvalidMessages(t *testing.T) {
 		{
 			name: "a number too large", want: errTenant,
 			bad: watchtest.Reset(7, 10,
-				change(func(m *consentv1.WatchTenant) { m.Number = consent.MaxTenant + 1 })),
+				change(func(m *consentv1.WatchTenant) { m.Number = rules.MaxTenant + 1 })),
 		},
 		{
 			name: "a policy without a version", want: errTenant,
@@ -424,7 +427,7 @@ func TestReaderRejectsInvalidMessages(t *testing.T) {
 			if err := r.apply(tt.bad); !errors.Is(err, tt.want) {
 				t.Errorf("apply() = %v, want %v", err, tt.want)
 			}
-			same := cmp.Comparer(func(a, b *consent.Tenant) bool { return a == b })
+			same := cmp.Comparer(func(a, b *policy.Tenant) bool { return a == b })
 			if diff := cmp.Diff(before, *rec, cmp.AllowUnexported(recordingPublisher{}),
 				same); diff != "" {
 				t.Errorf("invalid message changed the published state (-before +after):\n%s", diff)
@@ -438,7 +441,7 @@ func messages(messages ...*consentv1.WatchResponse) []*consentv1.WatchResponse {
 func FuzzBuckets(f *testing.F) {
 	f.Add([]byte{})
 	f.Add([]byte{0, 1, 0x80, 1})
-	f.Add(watchtest.EncodeBuckets([]uint32{0, 1, 300, consent.Buckets - 1}))
+	f.Add(watchtest.EncodeBuckets([]uint32{0, 1, 300, event.Buckets - 1}))
 	f.Add(binary.AppendUvarint([]byte{5}, 1<<64-1))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		buckets, err := appendBuckets(nil, text)
@@ -446,7 +449,7 @@ func FuzzBuckets(f *testing.F) {
 			return
 		}
 		for i, b := range buckets {
-			if b >= consent.Buckets || i > 0 && b <= buckets[i-1] {
+			if b >= event.Buckets || i > 0 && b <= buckets[i-1] {
 				t.Fatalf("appendBuckets(%x) = %v, want strictly increasing buckets in range",
 					text, buckets)
 			}
@@ -461,20 +464,20 @@ func FuzzBuckets(f *testing.F) {
 // recordingPublisher records the published state.
 type recordingPublisher struct {
 	at             consent.Revision
-	tenants        map[string]*consent.Tenant
+	tenants        map[string]*policy.Tenant
 	changedBuckets []uint32 // changed since the last reset
 	asOf           time.Time
 	bound          time.Duration
-	times          consent.Interval
+	times          rules.Interval
 }
 
 func (r *recordingPublisher) Reached() consent.Revision { return r.at }
 
-func (r *recordingPublisher) Reset(at consent.Revision, tenants map[string]*consent.Tenant) {
+func (r *recordingPublisher) Reset(at consent.Revision, tenants map[string]*policy.Tenant) {
 	*r = recordingPublisher{at: at, tenants: tenants}
 }
 
-func (r *recordingPublisher) Advance(position uint64, buckets []uint32, tenants []*consent.Tenant) {
+func (r *recordingPublisher) Advance(position uint64, buckets []uint32, tenants []*policy.Tenant) {
 	r.at.Index = position
 	r.changedBuckets = append(r.changedBuckets, slices.Clone(buckets)...)
 	for _, t := range tenants {
@@ -482,7 +485,7 @@ func (r *recordingPublisher) Advance(position uint64, buckets []uint32, tenants 
 	}
 }
 
-func (r *recordingPublisher) SyncClock(_ time.Time, then consent.Interval) { r.times = then }
+func (r *recordingPublisher) SyncClock(_ time.Time, then rules.Interval) { r.times = then }
 
 func (r *recordingPublisher) Prove(asOf time.Time, bound time.Duration) {
 	r.asOf, r.bound = asOf, bound
@@ -499,7 +502,7 @@ func TestPongsSyncClocks(t *testing.T) {
 	pong.GetPong().EarliestTime = timestamppb.New(earliest)
 	pong.GetPong().LatestTime = timestamppb.New(latest)
 	r.mustApply(t, pong, pongOf(2, 10, 0, time.Second))
-	want := consent.Interval{Earliest: consent.TimeOf(earliest), Latest: consent.TimeOf(latest)}
+	want := rules.Interval{Earliest: consent.TimeOf(earliest), Latest: consent.TimeOf(latest)}
 	if published.times != want {
 		t.Errorf("SyncClock interval = %+v, want %+v", published.times, want)
 	}

@@ -18,9 +18,12 @@ import (
 	"github.com/consentd/consentd/cache"
 	"github.com/consentd/consentd/client/internal/retrybudget"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/freshness"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
@@ -162,18 +165,18 @@ func (n *Cache) Close() {
 //     mangled;
 //   - consent.ErrOverloaded, or the context's error.
 func (n *Cache) Look(
-	ctx context.Context, t *consent.Tenant, subject string,
-) (consent.View, consent.Record, error) {
+	ctx context.Context, t *policy.Tenant, subject string,
+) (backend.View, rules.Record, error) {
 	if subjectid.RestoredForm(subject) != "" {
-		return consent.View{}, nil, checkcore.ErrNotCached
+		return backend.View{}, nil, checkcore.ErrNotCached
 	}
 	return n.cache.Get(ctx, t, subject)
 }
 
 // Record is like Look, but returns no View.
 func (n *Cache) Record(
-	ctx context.Context, t *consent.Tenant, subject string, _ *consent.Buffer,
-) (consent.Record, error) {
+	ctx context.Context, t *policy.Tenant, subject string, _ *rules.Buffer,
+) (rules.Record, error) {
 	if subjectid.RestoredForm(subject) != "" {
 		return nil, checkcore.ErrNotCached
 	}
@@ -182,8 +185,8 @@ func (n *Cache) Record(
 
 // Held is like Look, but never fetches on a cache miss.
 func (n *Cache) Held(
-	t *consent.Tenant, subject string,
-) (v consent.View, r consent.Record, here bool) {
+	t *policy.Tenant, subject string,
+) (v backend.View, r rules.Record, here bool) {
 	return n.cache.Peek(t, subject)
 }
 
@@ -192,20 +195,20 @@ func (n *Cache) Held(
 // all are current. If the View's tenant differs from t, the policy has changed and the records must
 // be discarded.
 func (n *Cache) LookAll(
-	ctx context.Context, t *consent.Tenant, subjects []string, records []consent.Record,
-) (consent.View, error) {
+	ctx context.Context, t *policy.Tenant, subjects []string, records []rules.Record,
+) (backend.View, error) {
 	return checkcore.LookAll(ctx, n, t, subjects, records)
 }
 
 // HeldAll is like LookAll, but never fetches on a cache miss.
 func (n *Cache) HeldAll(
-	t *consent.Tenant, subjects []string, records []consent.Record,
-) (v consent.View, here bool) {
+	t *policy.Tenant, subjects []string, records []rules.Record,
+) (v backend.View, here bool) {
 	return checkcore.HeldAll(n, t, subjects, records)
 }
 
 // Foresee prefetches the memory that Held will read for the subjects. It affects only performance.
-func (n *Cache) Foresee(t *consent.Tenant, subjects []string) { n.cache.Prefetch(t, subjects) }
+func (n *Cache) Foresee(t *policy.Tenant, subjects []string) { n.cache.Prefetch(t, subjects) }
 
 // LastChange returns the latest log position at which a record in the bucket may have changed. A
 // cache reset counts as a change. CheckSegment reports which bucket each subject belongs to.
@@ -306,22 +309,22 @@ func (n *Cache) Stats() Stats {
 // still fresh.
 //
 // If the cached state is too old, View waits until the context's deadline, or for the staleness
-// bound if there is no deadline. On timeout it returns consent.ErrStale (a consent.StaleError if c
+// bound if there is no deadline. On timeout it returns consent.ErrStale (a backend.StaleError if c
 // requires a revision), or consent.ErrNotReady if no freshness proof has arrived yet. It returns
 // consent.ErrEpoch if the required revision belongs to a different epoch.
-func (n *Cache) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
+func (n *Cache) View(ctx context.Context, c consent.Consistency) (backend.View, error) {
 	if c != (consent.Consistency{}) {
 		if err := n.waitFor(ctx, c); err != nil {
-			return consent.View{}, err
+			return backend.View{}, err
 		}
 	}
 
 	v := n.cache.View()
 	switch at := c.AtLeast; {
 	case v.Head == nil:
-		return consent.View{}, consent.ErrNotReady
+		return backend.View{}, consent.ErrNotReady
 	case at != (consent.Revision{}) && at.Epoch != v.Revision.Epoch:
-		return consent.View{}, consent.ErrEpoch // a backup was restored after that revision
+		return backend.View{}, consent.ErrEpoch // a backup was restored after that revision
 	}
 	return v, nil
 }

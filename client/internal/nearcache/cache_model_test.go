@@ -12,11 +12,13 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testhistory"
 	"github.com/consentd/consentd/internal/test/watchtest"
-
-	"github.com/consentd/consentd/internal/ctxsleep"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
 )
@@ -201,7 +203,7 @@ func (w *clusterModel) fill(
 			}
 			return &consentv1.FillResponse{
 				Epoch: m.At.Epoch, Position: m.At.Index, Bucket: bucketOf(subject),
-				Format: consent.RecordFormat, Record: m.Record(subject),
+				Format: rules.RecordFormat, Record: m.Record(subject),
 			}, nil
 		}
 	}
@@ -284,7 +286,7 @@ func (w *clusterModel) verify(near *Cache, counts *answerCounts) {
 
 // verifyBatch fetches records in a batch, waits briefly, and checks that the records still in the
 // batch match the history.
-func (w *clusterModel) verifyBatch(near *Cache, shop *consent.Tenant, counts *answerCounts) {
+func (w *clusterModel) verifyBatch(near *Cache, shop *policy.Tenant, counts *answerCounts) {
 	w.t.Helper()
 	asked := w.questions.Perm(subjects)[:3]
 	batch := near.NewBatch()
@@ -305,14 +307,14 @@ func (w *clusterModel) verifyBatch(near *Cache, shop *consent.Tenant, counts *an
 
 // verifyAll reads several records with LookAll and checks that they all come from the same
 // revision.
-func (w *clusterModel) verifyAll(near *Cache, shop *consent.Tenant, counts *answerCounts) {
+func (w *clusterModel) verifyAll(near *Cache, shop *policy.Tenant, counts *answerCounts) {
 	w.t.Helper()
 	asked := w.questions.Perm(subjects)[:2+w.questions.IntN(3)]
 	var names []string
 	for _, subject := range asked {
 		names = append(names, subjectName(subject))
 	}
-	records := make([]consent.Record, len(names))
+	records := make([]rules.Record, len(names))
 	v, err := near.LookAll(w.t.Context(), shop, names, records)
 	if err != nil || v.Tenants["shop"] != shop {
 		return // the policy has changed
@@ -334,7 +336,7 @@ func (j *answerCounts) add(one answerCounts) {
 }
 
 // verifyView checks that the view matches the history and is no older than the previous view.
-func (w *clusterModel) verifyView(v consent.View) {
+func (w *clusterModel) verifyView(v backend.View) {
 	w.t.Helper()
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -350,7 +352,7 @@ func (w *clusterModel) verifyView(v consent.View) {
 }
 
 func (w *clusterModel) verifyRecord(
-	from, to consent.Revision, subject int, record consent.Record,
+	from, to consent.Revision, subject int, record rules.Record,
 ) {
 	w.t.Helper()
 	w.mu.Lock()

@@ -13,8 +13,8 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/clocktest"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/watchtest"
-
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -133,7 +133,7 @@ func (r *fixture) wantsNothing() {
 }
 
 // shop returns the "shop" tenant from the cache's current view.
-func (r *fixture) shop() *consent.Tenant {
+func (r *fixture) shop() *policy.Tenant {
 	r.t.Helper()
 	v, err := r.View(r.t.Context(), consent.Consistency{})
 	if err != nil {

@@ -8,15 +8,15 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/watchtest"
-
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // pendingView is an in-flight View call.
 type pendingView struct {
 	done chan struct{}
-	view consent.View
+	view backend.View
 	err  error
 }
 
@@ -191,7 +191,7 @@ func TestAtLeastWaits(t *testing.T) {
 		began := time.Now()
 		<-late.done
 		late.wants(t, 0, consent.ErrStale)
-		var stale *consent.StaleError
+		var stale *backend.StaleError
 		if !errors.As(late.err, &stale) ||
 			stale.Reached != (consent.Revision{Epoch: 7, Index: 14}) ||
 			time.Since(began) != watchtest.Bound {

@@ -7,7 +7,10 @@ import (
 	"math"
 	"slices"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/rules/version"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -20,29 +23,29 @@ var errTenant = errors.New("invalid tenant in the change stream")
 var errNameID = fmt.Errorf("%w: name id exceeds %d", errTenant, math.MaxUint16)
 
 // tenantOf decodes m into a tenant for the given epoch.
-func tenantOf(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant, error) {
-	t := &consent.Tenant{Name: m.GetName(), Number: m.GetNumber(), Epoch: epoch}
-	version := m.GetPolicyVersion()
+func tenantOf(m *consentv1.WatchTenant, epoch uint64) (*policy.Tenant, error) {
+	t := &policy.Tenant{Name: m.GetName(), Number: m.GetNumber(), Epoch: epoch}
+	number := m.GetPolicyVersion()
 	switch {
-	case t.Name == "" || t.Number > consent.MaxTenant:
+	case t.Name == "" || t.Number > rules.MaxTenant:
 		return nil, fmt.Errorf("%w: empty name or invalid number %d", errTenant, t.Number)
-	case version < 0 || (version == 0) != (len(m.GetPolicyDocument()) == 0):
+	case number < 0 || (number == 0) != (len(m.GetPolicyDocument()) == 0):
 		return nil, fmt.Errorf("%w: invalid policy version %d for a policy document of %d bytes",
-			errTenant, version, len(m.GetPolicyDocument()))
-	case version == 0:
+			errTenant, number, len(m.GetPolicyDocument()))
+	case number == 0:
 		return t, nil // the tenant has no policy yet
 	}
 
-	parsed, err := consent.ParsePolicyBy(m.GetPolicyDocument(), consent.Rules(m.GetPolicyRules()))
+	parsed, err := rules.ParsePolicyBy(m.GetPolicyDocument(), version.Rules(m.GetPolicyRules()))
 	if err != nil {
-		return nil, fmt.Errorf("%w: policy version %d: %w", errTenant, version, err)
+		return nil, fmt.Errorf("%w: policy version %d: %w", errTenant, number, err)
 	}
 	bindings, err := bindingsOf(m)
 	if err != nil {
 		return nil, err
 	}
-	if t.Policy, err = parsed.BindTo(version, bindings); err != nil {
-		return nil, fmt.Errorf("%w: policy version %d: %w", errTenant, version, err)
+	if t.Policy, err = parsed.BindTo(number, bindings); err != nil {
+		return nil, fmt.Errorf("%w: policy version %d: %w", errTenant, number, err)
 	}
 
 	sameAddress, err := sameAddressOf(m)
@@ -56,24 +59,24 @@ func tenantOf(m *consentv1.WatchTenant, epoch uint64) (*consent.Tenant, error) {
 }
 
 // bindingsOf decodes the mapping from permission names to the numeric ids used in records.
-func bindingsOf(m *consentv1.WatchTenant) (map[string]consent.Binding, error) {
-	bindings := make(map[string]consent.Binding, len(m.GetPermissions()))
+func bindingsOf(m *consentv1.WatchTenant) (map[string]policy.Binding, error) {
+	bindings := make(map[string]policy.Binding, len(m.GetPermissions()))
 	for _, p := range m.GetPermissions() {
 		if max(p.GetId(), p.GetPurposeId(), p.GetChannelId()) > math.MaxUint16 {
 			return nil, errNameID
 		}
-		bindings[p.GetName()] = consent.Binding{
-			ID:        consent.NameID(p.GetId()),
-			PurposeID: consent.NameID(p.GetPurposeId()),
-			ChannelID: consent.NameID(p.GetChannelId()),
+		bindings[p.GetName()] = policy.Binding{
+			ID:        event.NameID(p.GetId()),
+			PurposeID: event.NameID(p.GetPurposeId()),
+			ChannelID: event.NameID(p.GetChannelId()),
 		}
 	}
 	return bindings, nil
 }
 
 // sameAddressOf decodes a tenant's direct marketing permissions, grouped by channel.
-func sameAddressOf(m *consentv1.WatchTenant) (map[consent.NameID][]consent.ScopeID, error) {
-	byChannel := map[consent.NameID][]consent.ScopeID{}
+func sameAddressOf(m *consentv1.WatchTenant) (map[event.NameID][]policy.ScopeID, error) {
+	byChannel := map[event.NameID][]policy.ScopeID{}
 	for _, same := range m.GetSameAddress() {
 		ids, purposes := same.GetIds(), same.GetPurposeIds()
 		if len(ids) != len(purposes) || same.GetChannelId() > math.MaxUint16 ||
@@ -81,14 +84,14 @@ func sameAddressOf(m *consentv1.WatchTenant) (map[consent.NameID][]consent.Scope
 			return nil, fmt.Errorf("%w: invalid direct marketing list for a channel", errTenant)
 		}
 
-		channel := consent.NameID(same.GetChannelId())
+		channel := event.NameID(same.GetChannelId())
 		for i := range ids {
 			if max(ids[i], purposes[i]) > math.MaxUint16 {
 				return nil, errNameID
 			}
-			byChannel[channel] = append(byChannel[channel], consent.ScopeID{
-				ID:        consent.NameID(ids[i]),
-				PurposeID: consent.NameID(purposes[i]),
+			byChannel[channel] = append(byChannel[channel], policy.ScopeID{
+				ID:        event.NameID(ids[i]),
+				PurposeID: event.NameID(purposes[i]),
 			})
 		}
 	}
@@ -109,8 +112,8 @@ func appendBuckets(dst []uint32, encoded []byte) ([]uint32, error) {
 			return dst, fmt.Errorf("%w: bad varint at byte %d of %d", errBuckets, at, len(encoded))
 		case difference == 0 && at > 0:
 			return dst, fmt.Errorf("%w: duplicate bucket", errBuckets)
-		case difference >= consent.Buckets || bucket+difference >= consent.Buckets:
-			return dst, fmt.Errorf("%w: bucket exceeds %d", errBuckets, consent.Buckets-1)
+		case difference >= event.Buckets || bucket+difference >= event.Buckets:
+			return dst, fmt.Errorf("%w: bucket exceeds %d", errBuckets, event.Buckets-1)
 		}
 
 		bucket += difference

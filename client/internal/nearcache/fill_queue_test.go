@@ -13,6 +13,7 @@ import (
 
 	"github.com/consentd/consentd/cache"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/test/watchtest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
@@ -30,7 +31,7 @@ func filled(t *testing.T, fills *consentv1.WatchFills) *consentv1.WatchResponse 
 			t.Fatal(err)
 		}
 		reply.Responses = append(reply.Responses, &consentv1.FillResponse{
-			Epoch: 7, Position: 1000, Bucket: 5, Format: consent.RecordFormat,
+			Epoch: 7, Position: 1000, Bucket: 5, Format: rules.RecordFormat,
 			Record: testRecord(t, 1, index),
 		})
 	}

@@ -10,8 +10,9 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/watchtest"
-
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -23,7 +24,7 @@ import (
 // counter of the fills.
 func (r *fixture) answerFills(revision consent.Revision, index uint64) (questions *int) {
 	questions = new(int)
-	var record consent.Record
+	var record rules.Record
 	if index > 0 {
 		record = testRecord(r.t, 1, index)
 	}
@@ -36,25 +37,25 @@ func (r *fixture) answerFills(revision consent.Revision, index uint64) (question
 		}
 		return &consentv1.FillResponse{
 			Epoch: revision.Epoch, Position: revision.Index, Bucket: 5,
-			Format: consent.RecordFormat, Record: record,
+			Format: rules.RecordFormat, Record: record,
 		}, nil
 	}
 	return questions
 }
 
 // testRecord returns a record for the given tenant, last modified at index.
-func testRecord(t *testing.T, tenant uint32, index uint64) consent.Record {
+func testRecord(t *testing.T, tenant uint32, index uint64) rules.Record {
 	t.Helper()
 	at := consent.TimeOf(time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC))
-	record, _ := consent.Fold(nil, consent.Event{Kind: consent.Erased, OccurredAt: at},
-		consent.FoldContext{Tenant: tenant, Index: index})
+	record, _ := rules.Fold(nil, event.Event{Kind: event.Erased, OccurredAt: at},
+		rules.FoldContext{Tenant: tenant, Index: index})
 	if err := record.Validate(); err != nil {
 		t.Fatal(err)
 	}
 	return record
 }
 
-func (r *fixture) record() (consent.Record, error) {
+func (r *fixture) record() (rules.Record, error) {
 	r.t.Helper()
 	return r.Record(r.t.Context(), r.shop(), "anna", nil)
 }
@@ -137,7 +138,7 @@ func TestCacheDropsARecordOfAnotherEpoch(t *testing.T) {
 func TestCacheRejectsInvalidRecords(t *testing.T) {
 	good := func() *consentv1.FillResponse {
 		return &consentv1.FillResponse{
-			Epoch: 7, Position: 10, Bucket: 5, Format: consent.RecordFormat,
+			Epoch: 7, Position: 10, Bucket: 5, Format: rules.RecordFormat,
 			Record: testRecord(t, 1, 4),
 		}
 	}
@@ -148,7 +149,7 @@ func TestCacheRejectsInvalidRecords(t *testing.T) {
 		"cut off":             func(m *consentv1.FillResponse) { m.Record = m.Record[:1] },
 		"too old":             func(m *consentv1.FillResponse) { m.Position = 9 },
 		"of a later position": func(m *consentv1.FillResponse) { m.Record = testRecord(t, 1, 11) },
-		"invalid bucket":      func(m *consentv1.FillResponse) { m.Bucket = consent.Buckets },
+		"invalid bucket":      func(m *consentv1.FillResponse) { m.Bucket = event.Buckets },
 		"of another tenant":   func(m *consentv1.FillResponse) { m.Record = testRecord(t, 2, 4) },
 	} {
 		t.Run(name, func(t *testing.T) {

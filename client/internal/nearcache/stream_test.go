@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/watchtest"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
@@ -277,7 +278,7 @@ func TestLoweredBoundFailsNoCheck(t *testing.T) {
 					}
 				}()
 
-				var view consent.View
+				var view backend.View
 				for i := range uint64(2000) {
 					time.Sleep(5 * time.Millisecond)
 					r.stream.Send(watchtest.Changes(11+i, nil))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
@@ -97,7 +98,7 @@ type comparison struct {
 	// plausible bounds how far the true time may be from the local clock, judging by the voters'
 	// clocks. Consent checks allow for this uncertainty. It is nil if this replica is the only
 	// voter.
-	plausible *consent.Clocks
+	plausible *backend.Clocks
 	// problems maps replica ids to descriptions of their clock errors, such as "has a clock that is
 	// 2s behind ...".
 	problems map[string]string
@@ -157,8 +158,8 @@ func sortedBounds(readings []reading) (lower, upper []time.Duration) {
 
 // plausibleClocks returns the range of the voters' clocks, without outliers if a quorum agrees. If
 // no quorum agrees, any clock may be correct, so all are included.
-func (c *comparison) plausibleClocks(ofVoters []reading, quorum int) *consent.Clocks {
-	clocks := &consent.Clocks{At: c.at}
+func (c *comparison) plausibleClocks(ofVoters []reading, quorum int) *backend.Clocks {
+	clocks := &backend.Clocks{At: c.at}
 	mayBeRight := ofVoters
 	if near := c.within(maxPlausibleOffset, ofVoters); len(near) >= quorum {
 		mayBeRight = near

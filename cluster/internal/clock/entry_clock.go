@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/store"
 )
 
@@ -16,8 +18,8 @@ var ErrWrong = errors.New("invalid system clock")
 
 const (
 	// maxStamp is the latest time that an EntryClock accepts. It leaves a margin below
-	// consent.MaxTime, because the state machine may increase a timestamp to keep entries in order.
-	maxStamp = consent.MaxTime - consent.Time(24*time.Hour/time.Millisecond)
+	// event.MaxTime, because the state machine may increase a timestamp to keep entries in order.
+	maxStamp = event.MaxTime - consent.Time(24*time.Hour/time.Millisecond)
 	// maxAhead is the tolerated clock skew between leaders. If an entry's timestamp is further
 	// ahead of the clock, the entry also records the current time.
 	maxAhead = consent.Time(time.Second / time.Millisecond)
@@ -34,7 +36,7 @@ type TimeSource interface {
 
 // AppliedState provides the store's head, which holds the last applied entry's timestamps.
 type AppliedState interface {
-	Head() *consent.Head
+	Head() *backend.Head
 }
 
 // EntryClock assigns timestamps to log entries.
@@ -188,10 +190,10 @@ func (c *EntryClock) nextTimes() (EntryTimes, error) {
 	if unconfirmedStep {
 		dueBy = min(dueBy, steady)
 	}
-	dueBy = max(dueBy, consent.MinTime)
+	dueBy = max(dueBy, event.MinTime)
 
 	stamp := max(now, lastStamp+1)
-	if stamp > consent.MaxTime {
+	if stamp > event.MaxTime {
 		return EntryTimes{}, fmt.Errorf("%w: entry timestamp %s exceeds the maximum: set the clock",
 			ErrWrong, stamp)
 	}
@@ -212,7 +214,7 @@ func (c *EntryClock) steadyTime() consent.Time {
 // firstValidTime returns the first argument that is a valid entry time.
 func firstValidTime(times ...consent.Time) (first consent.Time, found bool) {
 	for _, t := range times {
-		if t >= consent.MinTime && t <= maxStamp {
+		if t >= event.MinTime && t <= maxStamp {
 			return t, true
 		}
 	}

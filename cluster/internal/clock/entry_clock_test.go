@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 )
 
 // testTimes fakes the cluster's clocks and the timestamps of the last entry.
@@ -14,13 +15,13 @@ type testTimes struct {
 	now      func() time.Time
 	isAgreed bool
 	behind   time.Duration // lag of the slowest clock
-	head     consent.Head
+	head     backend.Head
 }
 
 func (t *testTimes) Time() time.Time     { return t.now() }
 func (t *testTimes) Agreed() bool        { return t.isAgreed }
 func (t *testTimes) Slowest() time.Time  { return t.now().Add(-t.behind) }
-func (t *testTimes) Head() *consent.Head { return &t.head }
+func (t *testTimes) Head() *backend.Head { return &t.head }
 
 // newTestEntryClock returns an EntryClock with no applied entries.
 func newTestEntryClock(tb testing.TB, now func() time.Time) (*EntryClock, *testTimes) {

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/ctxsleep"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
@@ -285,7 +285,7 @@ func (m *Monitor) Agreed() bool {
 
 // Plausible returns the range of clock offsets that consent checks must allow for. It returns nil
 // if this replica is the only voter, or before the first comparison.
-func (m *Monitor) Plausible() *consent.Clocks { return m.newest.Load().plausible }
+func (m *Monitor) Plausible() *backend.Clocks { return m.newest.Load().plausible }
 
 // Offset returns the local clock's smallest possible offset from the quorum's time. It is negative
 // if the clock is behind.

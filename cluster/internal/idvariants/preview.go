@@ -5,17 +5,19 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/store"
 )
 
-// RecordChanges returns the before and after records of a previewed write, for consent.WriteResult.
+// RecordChanges returns the before and after records of a previewed write, for backend.WriteResult.
 // changed holds the affected records by pseudonym.
 func (m *Mapper) RecordChanges(
-	w consent.Write, changed map[store.Key]consent.RecordChange,
-) ([]consent.RecordChange, error) {
-	tenant := cmp.Or(m.store.Head().Tenants[w.Tenant], &consent.Tenant{Name: w.Tenant})
+	w backend.Write, changed map[store.Key]backend.RecordChange,
+) ([]backend.RecordChange, error) {
+	tenant := cmp.Or(m.store.Head().Tenants[w.Tenant], &policy.Tenant{Name: w.Tenant})
 
 	var ids []string
 	for i := range w.Events {
@@ -25,7 +27,7 @@ func (m *Mapper) RecordChanges(
 	ids = append(ids, w.Compared...)
 
 	// List the requested ids first, each merged with its other spellings.
-	var list []consent.RecordChange
+	var list []backend.RecordChange
 	unlisted := maps.Clone(changed)
 	for _, id := range ids {
 		key := m.pseudonyms.Of(w.Tenant, id)
@@ -60,8 +62,8 @@ func (m *Mapper) RecordChanges(
 // the records of the id's variants (see subjectid.OtherForms). The map holds the records that the
 // write changes.
 func (m *Mapper) changeOfAllSpellings(
-	tenant *consent.Tenant, subject string, changed map[store.Key]consent.RecordChange,
-) (consent.RecordChange, error) {
+	tenant *policy.Tenant, subject string, changed map[store.Key]backend.RecordChange,
+) (backend.RecordChange, error) {
 	change := changed[m.pseudonyms.Of(tenant.Name, subject)]
 	change.Subject = subject
 
@@ -70,10 +72,10 @@ func (m *Mapper) changeOfAllSpellings(
 		other, isChanged := changed[key]
 		if !isChanged {
 			// The write doesn't change this record, but checks read it, so include it in the merge.
-			var buffer consent.Buffer
+			var buffer rules.Buffer
 			record, err := m.store.RecordOf(tenant, key, &buffer)
 			if err != nil {
-				return consent.RecordChange{}, err
+				return backend.RecordChange{}, err
 			}
 			other.Before, other.After = record, record
 		}

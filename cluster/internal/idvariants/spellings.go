@@ -19,7 +19,8 @@
 package idvariants
 
 import (
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/store"
 )
@@ -37,10 +38,10 @@ func NewMapper(s *store.Store, pseudonyms store.Pseudonymizer) *Mapper {
 
 // MergeOthers merges a subject's record with those stored under variants of its id (see All).
 func (m *Mapper) MergeOthers(
-	tenant *consent.Tenant, subject string, record consent.Record,
-) (consent.Record, error) {
+	tenant *policy.Tenant, subject string, record rules.Record,
+) (rules.Record, error) {
 	for _, spelling := range subjectid.OtherForms(subject, tenant.KeepsCase()) {
-		var buffer consent.Buffer
+		var buffer rules.Buffer
 		other, err := m.store.RecordOf(tenant, m.pseudonyms.Of(tenant.Name, spelling), &buffer)
 		if err != nil {
 			return nil, err
@@ -52,8 +53,8 @@ func (m *Mapper) MergeOthers(
 
 // Merge merges a subject's record with other, the record stored under one variant of its id.
 func Merge(
-	tenant *consent.Tenant, subject string, record, other consent.Record,
-) consent.Record {
+	tenant *policy.Tenant, subject string, record, other rules.Record,
+) rules.Record {
 	bothExist := len(record) > 0 && len(other) > 0
 	if bothExist && subjectid.RestoredForm(subject) != "" {
 		// Apply each record's blocking events to the other, so that a consent replayed under a
@@ -67,6 +68,6 @@ func Merge(
 
 // All returns subject, followed by the variants of that id that may have their own records, such as
 // 16 for 16.0.
-func All(tenant *consent.Tenant, subject string) []string {
+func All(tenant *policy.Tenant, subject string) []string {
 	return append([]string{subject}, subjectid.OtherForms(subject, tenant.KeepsCase())...)
 }

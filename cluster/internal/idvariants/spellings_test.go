@@ -5,7 +5,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/store"
 )
 
@@ -22,19 +24,19 @@ func TestCopiesToOtherSpellings(t *testing.T) {
 	const address, named = "bo@example.com", "bo li <bo@example.com>"
 	for name, tt := range map[string]struct {
 		subject string
-		kind    consent.EventKind
+		kind    event.Kind
 		want    []string
 	}{
-		"a plain id":                     {address, consent.Withdrawn, []string{address}},
-		"an opt-out reaches the address": {named, consent.Withdrawn, []string{named, address}},
-		"a consent doesn't":              {named, consent.Granted, []string{named}},
-		"a changed id":                   {"16.0", consent.Granted, []string{"16.0", "16"}},
+		"a plain id":                     {address, event.Withdrawn, []string{address}},
+		"an opt-out reaches the address": {named, event.Withdrawn, []string{named, address}},
+		"a consent doesn't":              {named, event.Granted, []string{named}},
+		"a changed id":                   {"16.0", event.Granted, []string{"16.0", "16"}},
 	} {
-		write := mapper.Command(consent.Write{Tenant: "shop", Events: []consent.SubjectEvent{
-			{Subject: tt.subject, Event: consent.Event{Kind: tt.kind}},
+		write := mapper.Command(backend.Write{Tenant: "shop", Events: []event.SubjectEvent{
+			{Subject: tt.subject, Event: event.Event{Kind: tt.kind}},
 		}})
-		isFor := func(event store.KeyedEvent, id string) bool {
-			return event.Key == pseudonyms.Of("shop", id) && event.Event.Kind == tt.kind
+		isFor := func(ev store.KeyedEvent, id string) bool {
+			return ev.Key == pseudonyms.Of("shop", id) && ev.Event.Kind == tt.kind
 		}
 		if !slices.EqualFunc(write.Events, tt.want, isFor) {
 			t.Errorf("%s: got %d events, want one for each of %q", name, len(write.Events), tt.want)
@@ -43,29 +45,29 @@ func TestCopiesToOtherSpellings(t *testing.T) {
 }
 
 func TestOnlyRestrictingAttributesAreCopied(t *testing.T) {
-	event := consent.Event{Kind: consent.AttributesSet}
-	event.Attributes.ContractActive = new(true)
-	if part, found := restrictingPart(event, nil); found {
+	ev := event.Event{Kind: event.AttributesSet}
+	ev.Attributes.ContractActive = new(true)
+	if part, found := restrictingPart(ev, nil); found {
 		t.Errorf("restrictingPart(ContractActive=true) = %+v, true, want false", part.Attributes)
 	}
 
-	event.Attributes.Business = new(false)
-	part, found := restrictingPart(event, nil)
+	ev.Attributes.Business = new(false)
+	part, found := restrictingPart(ev, nil)
 	if !found || part.Attributes.Business == nil || part.Attributes.ContractActive != nil {
 		t.Errorf("restrictingPart() = %+v, want only Business set", part.Attributes)
 	}
 }
 
 func TestCopiedCountryReplacesNoOther(t *testing.T) {
-	livesIn := func(country string) consent.Event {
-		return consent.Event{
-			Kind: consent.AttributesSet, OccurredAt: 1,
-			Attributes: consent.Attributes{Country: &country},
+	livesIn := func(country string) event.Event {
+		return event.Event{
+			Kind: event.AttributesSet, OccurredAt: 1,
+			Attributes: event.Attributes{Country: &country},
 		}
 	}
 
 	for known, want := range map[string]bool{"": true, "DE": true, "PL": false} {
-		record, _ := consent.Fold(nil, livesIn(known), consent.FoldContext{Index: 1})
+		record, _ := rules.Fold(nil, livesIn(known), rules.FoldContext{Index: 1})
 		if _, got := restrictingPart(livesIn("DE"), record); got != want {
 			t.Errorf("restrictingPart(DE, record with %q) = %t, want %t", known, got, want)
 		}

@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/store"
 )
@@ -22,18 +25,18 @@ const (
 
 // Command converts a write to a store command. After the caller's events, it appends copies for the
 // variants of each id, such as bo@example.com for "Bo Li <bo@example.com>".
-func (m *Mapper) Command(w consent.Write) *store.WriteCommand {
+func (m *Mapper) Command(w backend.Write) *store.WriteCommand {
 	return m.commandOf(w, copyNewConsents)
 }
 
 // RetryCommand is like Command, but rebuilds a request that may already have been executed. Unlike
 // Command, it copies a mangled id's consents (16.0) to the intended id (16) even if that id has an
 // opt-out. Use it only with a request id that the store has reported as used.
-func (m *Mapper) RetryCommand(w consent.Write) *store.WriteCommand {
+func (m *Mapper) RetryCommand(w backend.Write) *store.WriteCommand {
 	return m.commandOf(w, copyAllConsents)
 }
 
-func (m *Mapper) commandOf(w consent.Write, copies copyMode) *store.WriteCommand {
+func (m *Mapper) commandOf(w backend.Write, copies copyMode) *store.WriteCommand {
 	write := m.pseudonymize(w)
 	tenant := m.store.Head().Tenants[w.Tenant] // nil until the tenant's first write
 	for i := range w.Events {
@@ -44,7 +47,7 @@ func (m *Mapper) commandOf(w consent.Write, copies copyMode) *store.WriteCommand
 
 // pseudonymize converts a write to a store command, with pseudonyms in place of the subjects' ids.
 // The command begins with the caller's events, in their order.
-func (m *Mapper) pseudonymize(w consent.Write) *store.WriteCommand {
+func (m *Mapper) pseudonymize(w backend.Write) *store.WriteCommand {
 	write := &store.WriteCommand{
 		Tenant:       w.Tenant,
 		RequestID:    w.RequestID,
@@ -61,7 +64,7 @@ func (m *Mapper) pseudonymize(w consent.Write) *store.WriteCommand {
 	// A link applies only if both ids have it in their history, so copy the event to each linked
 	// id.
 	for i := range w.Events {
-		if w.Events[i].Event.Kind != consent.Linked {
+		if w.Events[i].Event.Kind != event.Linked {
 			continue
 		}
 
@@ -79,7 +82,7 @@ func (m *Mapper) pseudonymize(w consent.Write) *store.WriteCommand {
 
 // linkedPseudonyms returns the pseudonyms of a link event's ids and their variants (see
 // pseudonymsOf), sorted and without duplicates.
-func (m *Mapper) linkedPseudonyms(tenant string, link *consent.SubjectEvent) []store.Key {
+func (m *Mapper) linkedPseudonyms(tenant string, link *event.SubjectEvent) []store.Key {
 	keys := m.pseudonymsOf(tenant, link.Subject)
 	for _, other := range link.Linked {
 		keys = append(keys, m.pseudonymsOf(tenant, other)...)
@@ -112,33 +115,33 @@ func compareKeys(a, b store.Key) int { return slices.Compare(a[:], b[:]) }
 // copyToSpellings appends copies of an event for the variants of its subject's id, such as 16 for
 // 16.0. The package comment describes the rules.
 func (m *Mapper) copyToSpellings(
-	write *store.WriteCommand, tenant *consent.Tenant, subject string, event *consent.Event,
+	write *store.WriteCommand, tenant *policy.Tenant, subject string, ev *event.Event,
 	copies copyMode,
 ) {
-	if event.Kind == consent.Linked {
+	if ev.Kind == event.Linked {
 		// pseudonymize has already copied link events.
 		return
 	}
 	if original := subjectid.RestoredForm(subject); original != "" {
-		m.copyToOriginalID(write, original, event, copies)
+		m.copyToOriginalID(write, original, ev, copies)
 		return
 	}
 
 	// Records of mangled forms of the id, such as 16.0 for 16, may hold copies of its events.
 	// Retractions and erasures must apply to those copies too.
-	if event.Kind == consent.Retracted || event.Kind == consent.Erased {
-		m.copyToExisting(write, subjectid.CommonChanges(subject), event)
+	if ev.Kind == event.Retracted || ev.Kind == event.Erased {
+		m.copyToExisting(write, subjectid.CommonChanges(subject), ev)
 	}
 
 	if addresses := subjectid.AddressesIn(subject, tenant.KeepsCase()); len(addresses) > 0 {
-		m.copyRestrictingPart(write, addresses, event)
+		m.copyRestrictingPart(write, addresses, ev)
 		return
 	}
 
 	// Copy blocking events, their revocations and link changes to the other ways of writing the
 	// address. Only consentd's first release created records for those, so skip any that have none.
-	if event.OutlivesErasure() {
-		m.copyToExisting(write, subjectid.OtherForms(subject, tenant.KeepsCase()), event)
+	if ev.OutlivesErasure() {
+		m.copyToExisting(write, subjectid.OtherForms(subject, tenant.KeepsCase()), ev)
 	}
 }
 
@@ -148,7 +151,7 @@ func (m *Mapper) copyToSpellings(
 // consent under 16.0 every night, and the person has opted out under 16. The record for 16 wouldn't
 // recognize the consent as a replay, so the copy would override the opt-out.
 func (m *Mapper) copyToOriginalID(
-	write *store.WriteCommand, original string, event *consent.Event, copies copyMode,
+	write *store.WriteCommand, original string, ev *event.Event, copies copyMode,
 ) {
 	key := m.pseudonyms.Of(write.Tenant, original)
 
@@ -158,30 +161,30 @@ func (m *Mapper) copyToOriginalID(
 	//     automatic timestamp doesn't qualify: it is only the send time.
 	//   - A consent that takes its date from an imported list, because it is treated as undated and
 	//     never overrides an opt-out.
-	isConsent := event.Kind == consent.Granted && !event.IsDenial()
-	lacksOwnDate := event.OccurredAt == 0 || event.Stamped
+	isConsent := ev.Kind == event.Granted && !ev.IsDenial()
+	lacksOwnDate := ev.OccurredAt == 0 || ev.Stamped
 	if isConsent && lacksOwnDate && copies == copyNewConsents {
-		var buffer consent.Buffer
+		var buffer rules.Buffer
 		if m.store.Record(key, &buffer).HasOptOut() {
 			return
 		}
 	}
-	write.Events = append(write.Events, store.KeyedEvent{Key: key, Event: *event})
+	write.Events = append(write.Events, store.KeyedEvent{Key: key, Event: *ev})
 }
 
 // copyToExisting appends a copy of an event for each of the given ids that already has a record.
 func (m *Mapper) copyToExisting(
-	write *store.WriteCommand, spellings []string, event *consent.Event,
+	write *store.WriteCommand, spellings []string, ev *event.Event,
 ) {
 	for _, spelling := range spellings {
 		if key := m.pseudonyms.Of(write.Tenant, spelling); m.hasRecord(key) {
-			write.Events = append(write.Events, store.KeyedEvent{Key: key, Event: *event})
+			write.Events = append(write.Events, store.KeyedEvent{Key: key, Event: *ev})
 		}
 	}
 }
 
 func (m *Mapper) hasRecord(key store.Key) bool {
-	var buffer consent.Buffer
+	var buffer rules.Buffer
 	return m.store.Record(key, &buffer) != nil
 }
 
@@ -189,12 +192,12 @@ func (m *Mapper) hasRecord(key store.Key) bool {
 // in the event's id. It does so even if the address has no record yet, because an opt-out for "Bo
 // Li <bo@example.com>" must apply to later checks of bo@example.com.
 func (m *Mapper) copyRestrictingPart(
-	write *store.WriteCommand, addresses []string, event *consent.Event,
+	write *store.WriteCommand, addresses []string, ev *event.Event,
 ) {
 	for _, address := range addresses {
-		var buffer consent.Buffer
+		var buffer rules.Buffer
 		key := m.pseudonyms.Of(write.Tenant, address)
-		if part, found := restrictingPart(*event, m.store.Record(key, &buffer)); found {
+		if part, found := restrictingPart(*ev, m.store.Record(key, &buffer)); found {
 			write.Events = append(write.Events, store.KeyedEvent{Key: key, Event: part})
 		}
 	}
@@ -203,13 +206,13 @@ func (m *Mapper) copyRestrictingPart(
 // restrictingPart returns the part of an event that removes permissions, or false if there is none.
 // It returns the same result before and after that part is applied to record, because a retry must
 // produce the same events.
-func restrictingPart(event consent.Event, record consent.Record) (consent.Event, bool) {
+func restrictingPart(ev event.Event, record rules.Record) (event.Event, bool) {
 	// Only attribute events can both allow and restrict processing. Other events are copied
 	// unchanged if they are blocking, and skipped otherwise.
-	if event.Kind != consent.AttributesSet {
-		return event, event.IsDenial()
+	if ev.Kind != event.AttributesSet {
+		return ev, ev.IsDenial()
 	}
-	attributes := &event.Attributes
+	attributes := &ev.Attributes
 
 	// Copy these attributes only when false, because true may grant permissions.
 	attributes.GuardianAuthorised = onlyIfFalse(attributes.GuardianAuthorised)
@@ -227,13 +230,13 @@ func restrictingPart(event consent.Event, record consent.Record) (consent.Event,
 	}
 
 	if !relationshipRestricts(attributes.Relationship, record.Relationship()) {
-		attributes.Relationship = consent.RelationshipUnknown
+		attributes.Relationship = event.RelationshipUnknown
 	}
 
 	// Don't copy the date of the last sale, because it may permit advertising.
 	attributes.LastSale = nil
 
-	return event, *attributes != (consent.Attributes{})
+	return ev, *attributes != (event.Attributes{})
 }
 
 // onlyIfFalse returns its argument if it points to false, and otherwise nil.
@@ -246,8 +249,8 @@ func onlyIfFalse(fact *bool) *bool {
 
 // mayMakeOlder reports whether a new birth date could reclassify a child as an adult. That is the
 // case if it is earlier than the stored date, or is zero, which clears the stored date.
-func mayMakeOlder(born, known consent.Date) bool {
-	if born == (consent.Date{}) {
+func mayMakeOlder(born, known event.Date) bool {
+	if born == (event.Date{}) {
 		return true
 	}
 
@@ -267,12 +270,12 @@ func fillsCountry(stated string, known [2]byte) bool {
 
 // relationshipRestricts reports whether replacing a person's stored relationship (known) with an
 // event's (stated) can only remove permissions.
-func relationshipRestricts(stated, known consent.Relationship) bool {
+func relationshipRestricts(stated, known event.Relationship) bool {
 	switch {
-	case stated == consent.RelationshipCustomer:
+	case stated == event.RelationshipCustomer:
 		// Becoming a customer may add permissions, because no relationship allows more.
 		return false
-	case known == consent.RelationshipCustomer:
+	case known == event.RelationshipCustomer:
 		// Changing from customer to any other relationship removes permissions.
 		return true
 	default:

@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/hashicorp/raft"
 )
 
@@ -37,8 +38,8 @@ func NewRulesGate(
 
 // Allow returns nil if every member, including learners, can apply an entry that needs these rules.
 // Otherwise it returns consent.ErrUpgrade with the members that can't.
-func (g *RulesGate) Allow(rules consent.Rules) error {
-	if rules <= consent.OldestRules {
+func (g *RulesGate) Allow(rules version.Rules) error {
+	if rules <= version.OldestRules {
 		// All members support the oldest rules, because this version refuses to start otherwise.
 		return nil
 	}
@@ -79,9 +80,9 @@ func (g *RulesGate) Holders() (ids []string, isHeld bool) {
 }
 
 // NewestKnown returns the newest rules version that every member supports and accepts.
-func (g *RulesGate) NewestKnown() consent.Rules {
-	// The loop terminates, because Allow always accepts consent.OldestRules.
-	rules := min(g.hold.known, consent.NewestRules)
+func (g *RulesGate) NewestKnown() version.Rules {
+	// The loop terminates, because Allow always accepts version.OldestRules.
+	rules := min(g.hold.known, version.NewestRules)
 	for g.Allow(rules) != nil {
 		rules--
 	}

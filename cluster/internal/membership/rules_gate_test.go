@@ -11,11 +11,12 @@ import (
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/version"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
 )
 
-const nextRules = consent.NewestRules + 1
+const nextRules = version.NewestRules + 1
 
 // memberList is a fixed cluster configuration.
 type memberList []raft.Server
@@ -34,23 +35,23 @@ func newTestRulesGate(tb testing.TB, members ...raft.Server) *RulesGate {
 }
 
 func TestRulesGate(t *testing.T) {
-	reported := func(id, version string, rules consent.Rules) health.Member {
-		report := &peerv1.ReportResponse{Version: version, Rules: uint32(rules)}
+	reported := func(id, number string, rules version.Rules) health.Member {
+		report := &peerv1.ReportResponse{Version: number, Rules: uint32(rules)}
 		return health.Member{Peer: raftconf.Peer{ID: id}, Report: report}
 	}
 	newN2, newN3 := reported("n2", "v2", nextRules),
 		reported("n3", "v2", nextRules)
-	oldN2, oldN3 := reported("n2", "v1", consent.OldestRules),
-		reported("n3", "v1", consent.OldestRules)
+	oldN2, oldN3 := reported("n2", "v1", version.OldestRules),
+		reported("n3", "v1", version.OldestRules)
 	silent := health.Member{Peer: raftconf.Peer{ID: "n3"}}
 	servers := []raft.Server{{ID: "n1"}, {ID: "n2"}, {ID: "n3", Suffrage: raft.Nonvoter}}
 	tests := []struct {
 		name     string
 		reports  [][]health.Member // recorded in order
-		needs    consent.Rules
+		needs    version.Rules
 		messages []string // error substrings; nil means success
 	}{
-		{"the last release, and nothing is known", nil, consent.OldestRules, nil},
+		{"the last release, and nothing is known", nil, version.OldestRules, nil},
 		{
 			"nothing is known", nil, nextRules,
 			[]string{"n2 hasn't reported", "n3 hasn't reported", "remove"},

@@ -10,6 +10,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/version"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 
@@ -29,7 +30,7 @@ const finalRulesFile = "final.rules"
 // reports. Even then, the RulesGate allows a version only if every member supports it.
 type UpgradeHold struct {
 	dir   *datadir.Dir
-	known consent.Rules // the newest rules version that this replica supports
+	known version.Rules // the newest rules version that this replica supports
 	isSet bool          // whether --hold-upgrade is set
 
 	final  atomic.Uint32 // the finalized rules version; updated after it is persisted
@@ -37,21 +38,21 @@ type UpgradeHold struct {
 }
 
 // OpenUpgradeHold loads the finalized rules version from a data directory. If the file is missing
-// or invalid, it uses consent.OldestRules until another member reports a newer version.
-func OpenUpgradeHold(dir *datadir.Dir, known consent.Rules, isSet bool) *UpgradeHold {
+// or invalid, it uses version.OldestRules until another member reports a newer version.
+func OpenUpgradeHold(dir *datadir.Dir, known version.Rules, isSet bool) *UpgradeHold {
 	text, _ := dir.ReadChecked(finalRulesFile)
 	saved, _ := strconv.ParseUint(strings.TrimSpace(text), 10, 32) // 0 if the file is missing
 
 	h := &UpgradeHold{dir: dir, known: known, isSet: isSet}
-	h.final.Store(uint32(max(consent.Rules(saved), consent.OldestRules)))
+	h.final.Store(uint32(max(version.Rules(saved), version.OldestRules)))
 	return h
 }
 
 // Final returns the newest rules version that the cluster is known to have finalized.
-func (h *UpgradeHold) Final() consent.Rules { return consent.Rules(h.final.Load()) }
+func (h *UpgradeHold) Final() version.Rules { return version.Rules(h.final.Load()) }
 
 // Accepted returns the newest rules version that this replica lets the cluster use.
-func (h *UpgradeHold) Accepted() consent.Rules {
+func (h *UpgradeHold) Accepted() version.Rules {
 	if h.isSet {
 		return min(h.Final(), h.known)
 	}
@@ -59,7 +60,7 @@ func (h *UpgradeHold) Accepted() consent.Rules {
 }
 
 // Advance raises and persists the finalized rules version. It never lowers it.
-func (h *UpgradeHold) Advance(rules consent.Rules) error {
+func (h *UpgradeHold) Advance(rules version.Rules) error {
 	if rules <= h.Final() {
 		return nil // lock-free fast path, taken by every write
 	}
@@ -88,7 +89,7 @@ func (h *UpgradeHold) FillReport(report *peerv1.ReportResponse) {
 // writes. Observe therefore raises report.Rules to the finalized version, as far as the member
 // supports it.
 func (h *UpgradeHold) Observe(report *peerv1.ReportResponse) {
-	_ = h.Advance(consent.Rules(report.GetFinalRules())) // retried with the next report
+	_ = h.Advance(version.Rules(report.GetFinalRules())) // retried with the next report
 	report.Rules = max(report.GetRules(), min(report.GetHeldRules(), uint32(h.Final())))
 }
 
@@ -120,6 +121,6 @@ func (h *UpgradeHold) Finalize(members []health.Member) error {
 }
 
 // knownRules returns the newest rules version that a member supports, ignoring --hold-upgrade.
-func knownRules(report *peerv1.ReportResponse) consent.Rules {
-	return consent.Rules(max(report.GetRules(), report.GetHeldRules()))
+func knownRules(report *peerv1.ReportResponse) version.Rules {
+	return version.Rules(max(report.GetRules(), report.GetHeldRules()))
 }

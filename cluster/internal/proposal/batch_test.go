@@ -11,6 +11,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -293,7 +294,7 @@ func (loneClock) Agreed() bool { return false }
 
 func (loneClock) Slowest() time.Time { return time.Now() }
 
-func (loneClock) Head() *consent.Head { return new(consent.Head) }
+func (loneClock) Head() *backend.Head { return new(backend.Head) }
 
 func newTestEntryClock() *clock.EntryClock {
 	return clock.NewEntryClock(loneClock{}, loneClock{}, "", slog.New(slog.DiscardHandler))

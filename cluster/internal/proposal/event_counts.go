@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/eventcount"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -18,7 +19,7 @@ func (p *proposer) countWritten(batch []*Pending, results []store.Result, entry 
 		return
 	}
 
-	counted := map[consent.RequestID]bool{}
+	counted := map[backend.RequestID]bool{}
 	for i, pending := range batch {
 		write, result := pending.command.Write, &results[i]
 		if write == nil || result.Err != nil {

@@ -7,22 +7,24 @@ import (
 	"testing/synctest"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/eventcount"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/logtest"
 	"github.com/consentd/consentd/store"
 )
 
 func erasureCommand(request byte) *store.Command {
 	return &store.Command{Write: &store.WriteCommand{
-		Tenant: "shop", RequestID: consent.RequestID{request},
-		Events: []store.KeyedEvent{{Event: consent.Event{Kind: consent.Erased}}},
+		Tenant: "shop", RequestID: backend.RequestID{request},
+		Events: []store.KeyedEvent{{Event: event.Event{Kind: event.Erased}}},
 	}}
 }
 
 // appliedAt returns the result of a write of one event that was first applied at the given index.
 func appliedAt(index uint64) store.Result {
 	return store.Result{
-		Revision: consent.Revision{Index: index}, Effects: []consent.Effect{consent.Applied},
+		Revision: consent.Revision{Index: index}, Effects: []event.Effect{event.Applied},
 	}
 }
 
@@ -32,7 +34,7 @@ func TestWriteIsCountedAfterItsCallerHasGone(t *testing.T) {
 		p, futures := startProposer(t, 10)
 		p.counter = eventcount.New(log.Logger())
 
-		ctx, leave := context.WithCancel(consent.WithCaller(t.Context(), "job"))
+		ctx, leave := context.WithCancel(backend.WithCaller(t.Context(), "job"))
 		defer leave()
 		pending, err := p.enqueue(ctx, policyCommand(1), erasureCommand(1), func() {})
 		if err != nil {
@@ -57,7 +59,7 @@ func TestRetriesAndRejectionsAreNotCounted(t *testing.T) {
 	var batch []*Pending
 	var results []store.Result
 	add := func(caller string, command *store.Command, result store.Result) {
-		ctx := consent.WithCaller(t.Context(), caller)
+		ctx := backend.WithCaller(t.Context(), caller)
 		batch = append(batch, &Pending{ctx: ctx, command: command})
 		results = append(results, result)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/writetrace"
 	"github.com/consentd/consentd/store"
 )
@@ -37,7 +38,7 @@ func (p *Pipeline) proposeRemote(
 	defer cancel()
 
 	if callers := callersOf(batch); callers != nil {
-		ctx = consent.WithCallers(ctx, callers)
+		ctx = backend.WithCallers(ctx, callers)
 	}
 	if trace.isTraced() {
 		leaderSteps := new(writetrace.Recorder)
@@ -89,7 +90,7 @@ func latestDeadline(batch []*Pending) time.Time {
 func callersOf(batch []*Pending) []string {
 	var callers []string
 	for i, pending := range batch {
-		name := consent.CallerOf(pending.ctx)
+		name := backend.CallerOf(pending.ctx)
 		if name == "" {
 			continue
 		}

@@ -9,8 +9,11 @@ import (
 	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/codec"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -131,11 +134,11 @@ func appendPolicyOutcome(dst []byte, result *store.Result) []byte {
 	}
 	dst = append(dst, changed)
 
-	policy := result.Policy
-	dst = binary.AppendUvarint(dst, uint64(policy.Version))
-	dst = binary.AppendUvarint(dst, uint64(policy.PutAt))
-	dst = appendRevision(dst, policy.Revision)
-	return append(dst, policy.ETag...)
+	pol := result.Policy
+	dst = binary.AppendUvarint(dst, uint64(pol.Version))
+	dst = binary.AppendUvarint(dst, uint64(pol.PutAt))
+	dst = appendRevision(dst, pol.Revision)
+	return append(dst, pol.ETag...)
 }
 
 func appendErrorOutcome(dst []byte, err error) []byte {
@@ -145,8 +148,8 @@ func appendErrorOutcome(dst []byte, err error) []byte {
 		dst = binary.AppendUvarint(dst, code)
 	}
 
-	var faults []consent.Fault
-	var policyErr *consent.PolicyError
+	var faults []policy.Fault
+	var policyErr *policy.Error
 	if errors.As(err, &policyErr) {
 		faults = policyErr.Faults
 	}
@@ -224,7 +227,7 @@ func (r *outcomeReader) writeResult() (result store.Result) {
 	result.Revision = r.revision()
 	result.Stamp = consent.Time(r.Uvarint())
 	for _, effect := range r.Rest {
-		result.Effects = append(result.Effects, consent.Effect(effect))
+		result.Effects = append(result.Effects, event.Effect(effect))
 	}
 	return result
 }
@@ -235,7 +238,7 @@ func (r *outcomeReader) policyResult() (result store.Result) {
 	result.Stamp = consent.Time(r.Uvarint())
 	result.PolicyChanged = r.Uvarint() != 0
 
-	result.Policy = new(consent.PolicyVersion)
+	result.Policy = new(backend.PolicyVersion)
 	result.Policy.Version = int64(r.Uvarint())
 	result.Policy.PutAt = consent.Time(r.Uvarint())
 	result.Policy.Revision = r.revision()
@@ -266,7 +269,7 @@ func (r *outcomeReader) error() error {
 
 	// Policy validation errors mean that the command was definitely rejected.
 	if faults := r.faults(); faults != nil {
-		known = append(known, &consent.PolicyError{Faults: faults})
+		known = append(known, &policy.Error{Faults: faults})
 		isDecisive = true
 	}
 
@@ -277,10 +280,10 @@ func (r *outcomeReader) error() error {
 	return err
 }
 
-func (r *outcomeReader) faults() []consent.Fault {
-	var faults []consent.Fault
+func (r *outcomeReader) faults() []policy.Fault {
+	var faults []policy.Fault
 	for count := r.Uvarint(); count > 0 && r.Err == nil; count-- {
-		var fault consent.Fault
+		var fault policy.Fault
 		fault.Line = int(r.Uvarint())
 		fault.Column = int(r.Uvarint())
 		fault.Path = r.Text()

@@ -11,7 +11,10 @@ import (
 	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"
@@ -33,14 +36,14 @@ func TestOutcomeRoundTrip(t *testing.T) {
 	}{
 		{
 			"a write", aWrite,
-			store.Result{Revision: at, Stamp: 1795551829466, Effects: []consent.Effect{1, 0, 3}},
+			store.Result{Revision: at, Stamp: 1795551829466, Effects: []event.Effect{1, 0, 3}},
 		},
 		{"one without effects", aWrite, store.Result{Revision: at, Stamp: 5}},
 		{
 			"a policy", aPut,
 			store.Result{
 				Revision: at, Stamp: 9, PolicyChanged: true,
-				Policy: &consent.PolicyVersion{
+				Policy: &backend.PolicyVersion{
 					Version: 3, ETag: "3-abc", Document: aPut.Policy.Document, PutAt: 8,
 					Revision: consent.Revision{Epoch: 2, Index: 6},
 				},
@@ -86,13 +89,13 @@ func TestErrorRoundTrip(t *testing.T) {
 			}
 		}
 	}
-	faulty := &consent.PolicyError{
-		Faults: []consent.Fault{
+	faulty := &policy.Error{
+		Faults: []policy.Fault{
 			{Line: 3, Column: 4, Path: "purposes", Message: "is missing: add it"},
 		},
 	}
 	_, err := DecodeOutcome(EncodeOutcome(store.Result{}, faulty), &aPut)
-	var got *consent.PolicyError
+	var got *policy.Error
 	if !errors.As(err, &got) || !cmp.Equal(got, faulty) {
 		t.Errorf("PolicyError after a round trip = %v, want %v", err, faulty)
 	}
@@ -103,13 +106,13 @@ func TestErrorRoundTrip(t *testing.T) {
 func TestInconclusiveOutcomes(t *testing.T) {
 	at := consent.Revision{Epoch: 300, Index: 300}
 	write := EncodeOutcome(store.Result{Revision: at, Stamp: 300}, nil)
-	policy := EncodeOutcome(store.Result{Policy: &consent.PolicyVersion{}}, nil)
+	pol := EncodeOutcome(store.Result{Policy: &backend.PolicyVersion{}}, nil)
 	for name, text := range map[string][]byte{
 		"nothing":                 nil,
 		"another format":          {outcomeFormat + 1, outcomeWrite, 0, 0, 0},
 		"another kind":            {outcomeFormat, 77},
 		"cut short":               write[:len(write)-1],
-		"policy for a write":      policy,
+		"policy for a write":      pol,
 		"an error without number": EncodeOutcome(store.Result{}, errors.New("the moon is full")),
 		"a reason alone":          EncodeOutcome(store.Result{}, consent.ErrNotReady),
 		"a later version's error": {outcomeFormat, outcomeError, 1, 31, 0, 'h', 'm'},
@@ -124,17 +127,17 @@ func TestInconclusiveOutcomes(t *testing.T) {
 
 func FuzzDecodeOutcome(f *testing.F) {
 	write := store.Result{
-		Revision: consent.Revision{Epoch: 1, Index: 2}, Stamp: 3, Effects: []consent.Effect{1},
+		Revision: consent.Revision{Epoch: 1, Index: 2}, Stamp: 3, Effects: []event.Effect{1},
 	}
-	policy := store.Result{Policy: &consent.PolicyVersion{Version: 1, ETag: "1-a"}}
-	faulty := &consent.PolicyError{Faults: []consent.Fault{{Line: 1, Message: "m"}}}
+	pol := store.Result{Policy: &backend.PolicyVersion{Version: 1, ETag: "1-a"}}
+	faulty := &policy.Error{Faults: []policy.Fault{{Line: 1, Message: "m"}}}
 	f.Add(EncodeOutcome(write, nil), false)
-	f.Add(EncodeOutcome(policy, nil), true)
+	f.Add(EncodeOutcome(pol, nil), true)
 	f.Add(EncodeOutcome(store.Result{}, NotWritten(election.ErrNotLeading)), false)
 	f.Add(EncodeOutcome(store.Result{}, faulty), true)
-	f.Fuzz(func(t *testing.T, text []byte, policy bool) {
+	f.Fuzz(func(t *testing.T, text []byte, pol bool) {
 		command := aWrite
-		if policy {
+		if pol {
 			command = aPut
 		}
 		result, err := DecodeOutcome(text, &command)
@@ -148,9 +151,9 @@ func FuzzDecodeOutcome(f *testing.F) {
 		if err != nil || !cmp.Equal(result, again) {
 			t.Errorf("result after a round trip = %+v, %v, want %+v", again, err, result)
 		}
-		if policy != (result.Policy != nil) {
+		if pol != (result.Policy != nil) {
 			t.Errorf("DecodeOutcome() = %+v, has policy = %t, want %t",
-				result, result.Policy != nil, policy)
+				result, result.Policy != nil, pol)
 		}
 	})
 }

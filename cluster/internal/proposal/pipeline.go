@@ -21,9 +21,12 @@ import (
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/eventcount"
 	"github.com/consentd/consentd/internal/freshness"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
@@ -54,17 +57,17 @@ type Pipeline struct {
 	warnings     *health.Warnings
 	log          *slog.Logger
 	version      string
-	ruleSet      consent.RuleSet
+	ruleSet      rules.RuleSet
 }
 
 // Replica is the interface that a Pipeline needs from the local replica: checks of member versions,
 // disk space, memory and shutdown.
 type Replica interface {
 	// NewestKnownRules returns the newest rules version that every member supports.
-	NewestKnownRules() consent.Rules
+	NewestKnownRules() version.Rules
 	// AllowAfterReport returns nil if every member supports the given rules version. Before
 	// failing, it refreshes the members' status, in case one was just upgraded.
-	AllowAfterReport(context.Context, consent.Rules) error
+	AllowAfterReport(context.Context, version.Rules) error
 	// CheckSpace returns nil if the disks have room for a command. The write may be nil.
 	CheckSpace(*store.WriteCommand) error
 	// AdmitMemory returns nil if the members have memory for a command. The write may be nil. If
@@ -108,9 +111,9 @@ type Options struct {
 	Clock      Clock
 	EntryClock *clock.EntryClock
 
-	Version    string          // the consentd version
-	Rules      consent.RuleSet // the rules that this version supports
-	MaxWaiting int             // the capacity of each queue, in commands
+	Version    string        // the consentd version
+	Rules      rules.RuleSet // the rules that this version supports
+	MaxWaiting int           // the capacity of each queue, in commands
 }
 
 // New returns a Pipeline. Raft must already be running.
@@ -185,11 +188,11 @@ func (p *Pipeline) Commit(ctx context.Context, command store.Command) (store.Res
 	ctx, cancel := freshness.WithReplyMargin(ctx, DefaultTimeout)
 	defer cancel()
 
-	rules, err := command.Needs(p.ruleSet)
+	ruleVersion, err := command.Needs(p.ruleSet)
 	if err != nil {
 		return store.Result{}, err
 	}
-	command.Rules = rules
+	command.Rules = ruleVersion
 	command.Writer = p.version
 
 	var encoded []byte  // for forwarding; encoded once for all attempts
@@ -399,11 +402,11 @@ func (p *Pipeline) Preview(ctx context.Context, write *store.WriteCommand) (stor
 	}
 
 	command := store.Command{Write: write}
-	rules, err := command.Needs(p.ruleSet)
+	ruleVersion, err := command.Needs(p.ruleSet)
 	if err != nil {
 		return store.Result{}, err
 	}
-	if err := p.replica.AllowAfterReport(ctx, rules); err != nil {
+	if err := p.replica.AllowAfterReport(ctx, ruleVersion); err != nil {
 		return store.Result{}, err
 	}
 
@@ -421,29 +424,29 @@ func (p *Pipeline) Preview(ctx context.Context, write *store.WriteCommand) (stor
 func (p *Pipeline) encodeForMembers(
 	ctx context.Context, command store.Command, sent []byte,
 ) []byte {
-	rules := command.Rules
+	ruleVersion := command.Rules
 	if usesNewestRules(&command) {
-		rules = max(rules, p.replica.NewestKnownRules())
+		ruleVersion = max(ruleVersion, p.replica.NewestKnownRules())
 	}
 
 	caller := ""
 	// Only writes and policies record a caller. Don't overwrite one that is already set.
 	isUnnamedWrite := command.Write != nil && command.Write.Caller == ""
 	if isUnnamedWrite || command.Policy != nil {
-		caller = consent.CallerOf(ctx)
+		caller = backend.CallerOf(ctx)
 	}
 
 	// Wrap a forwarded command's existing bytes to avoid re-encoding it.
 	switch {
 	case sent == nil:
-		command.Rules = rules
+		command.Rules = ruleVersion
 		command.Writer = p.version
 		return encodeWithCaller(command, caller)
 	case caller != "":
 		// This sets both the caller and the rules version.
-		return store.WithCaller(sent, caller, rules, p.version)
-	case rules > command.Rules:
-		return store.WithRules(sent, rules, p.version)
+		return store.WithCaller(sent, caller, ruleVersion, p.version)
+	case ruleVersion > command.Rules:
+		return store.WithRules(sent, ruleVersion, p.version)
 	default:
 		return sent
 	}
@@ -485,7 +488,7 @@ const maxRequestSkew = consent.Time(10 * time.Second / time.Millisecond)
 // slow, which makes expired request ids look valid. A replayed consent could then override a later
 // blocking event, so only just-created request ids are accepted.
 func (p *Pipeline) checkReplay(command *store.Command) error {
-	var id consent.RequestID
+	var id backend.RequestID
 	switch {
 	case command.Write != nil && !IsSafeToReplay(command.Write):
 		id = command.Write.RequestID

@@ -16,8 +16,12 @@ import (
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/freshness"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
@@ -65,7 +69,7 @@ func newFollowerWith(t *testing.T, p Peers) *testFollower {
 	tracker := election.NewTracker(f, nil, freshness.NewRounds(), log)
 	f.Pipeline = New(Options{
 		Replica: f, Leader: tracker, Peers: p, Logger: log, EntryClock: newTestEntryClock(),
-		Version: "v2", Rules: consent.KnownRules(), MaxWaiting: 100,
+		Version: "v2", Rules: rules.KnownRules(), MaxWaiting: 100,
 	})
 
 	var workers sync.WaitGroup
@@ -95,10 +99,10 @@ func (*testFollower) StartTerm(context.Context) (uint64, error) {
 	return 0, raft.ErrNotLeader
 }
 func (*testFollower) Resign() error { return nil }
-func (*testFollower) NewestKnownRules() consent.Rules {
-	return consent.OldestRules
+func (*testFollower) NewestKnownRules() version.Rules {
+	return version.OldestRules
 }
-func (*testFollower) AllowAfterReport(context.Context, consent.Rules) error { return nil }
+func (*testFollower) AllowAfterReport(context.Context, version.Rules) error { return nil }
 func (*testFollower) CheckSpace(*store.WriteCommand) error                  { return nil }
 func (*testFollower) AdmitMemory(*store.WriteCommand) (func(), error)       { return nil, nil }
 
@@ -115,7 +119,7 @@ func newWrite(t *testing.T) store.Command {
 	}
 	return store.Command{Write: &store.WriteCommand{
 		Tenant: "shop", RequestID: id,
-		Events: []store.KeyedEvent{{Event: consent.Event{Kind: consent.Withdrawn}}},
+		Events: []store.KeyedEvent{{Event: event.Event{Kind: event.Withdrawn}}},
 	}}
 }
 
@@ -399,7 +403,7 @@ func (p *heldPeers) Propose(
 	return outcomes, nil
 }
 
-func derivedStamp(id consent.RequestID) consent.Time {
+func derivedStamp(id backend.RequestID) consent.Time {
 	return consent.Time(id[14])<<8 | consent.Time(id[15])
 }
 
@@ -407,13 +411,13 @@ func derivedStamp(id consent.RequestID) consent.Time {
 // version. Adding the caller name must not modify the command, which is reused on retry.
 func TestEncodeCallerWithUnknownMemberVersion(t *testing.T) {
 	n, _ := newFollower(t)
-	ctx := consent.WithCaller(t.Context(), "crm")
+	ctx := backend.WithCaller(t.Context(), "crm")
 	command := newWrite(t)
 	command.Writer = "v1"
 
 	encoded := n.encodeForMembers(ctx, command, nil)
 	got, err := store.DecodeCommand(encoded)
-	if err != nil || got.Rules != consent.OldestRules || got.Write.Caller != "crm" {
+	if err != nil || got.Rules != version.OldestRules || got.Write.Caller != "crm" {
 		t.Errorf("DecodeCommand() = %+v, %v, want OldestRules and caller crm", got, err)
 	}
 	if command.Write.Caller != "" {

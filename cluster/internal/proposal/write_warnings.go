@@ -9,6 +9,8 @@ import (
 	"sync"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/store"
 )
 
@@ -71,7 +73,7 @@ func (p *Pipeline) warnOfEvents(
 }
 
 func describeCaller(ctx context.Context) string {
-	return cmp.Or(consent.CallerOf(ctx), "an unnamed caller")
+	return cmp.Or(backend.CallerOf(ctx), "an unnamed caller")
 }
 
 const (
@@ -97,7 +99,7 @@ func (p *Pipeline) limitNames(
 		return nil, nil
 	}
 
-	var known *consent.Names
+	var known *event.Names
 	if tenant := p.store.Head().Tenants[write.Tenant]; tenant != nil {
 		known = tenant.Names
 	}
@@ -105,12 +107,12 @@ func (p *Pipeline) limitNames(
 	names := known
 	limited := write
 	for i := range write.Events {
-		event := &write.Events[i].Event
-		if extended, fits := addEventNames(names, event.Scope); fits {
+		ev := &write.Events[i].Event
+		if extended, fits := addEventNames(names, ev.Scope); fits {
 			names = extended
 			continue
 		}
-		if !event.IsDenial() {
+		if !ev.IsDenial() {
 			return nil, consent.ErrTooManyNames
 		}
 
@@ -119,7 +121,7 @@ func (p *Pipeline) limitNames(
 			limited = new(*write)
 			limited.Events = slices.Clone(write.Events)
 		}
-		limited.Events[i].Event.Scope = consent.Scope{}
+		limited.Events[i].Event.Scope = event.Scope{}
 	}
 
 	// Warn only if this write adds names, so that the warning identifies the responsible caller.
@@ -132,7 +134,7 @@ func (p *Pipeline) limitNames(
 
 // addEventNames adds the names in an event's scope to names. fits is false if that would exceed
 // maxEventNames. A scope without new names always fits.
-func addEventNames(names *consent.Names, scope consent.Scope) (extended *consent.Names, fits bool) {
+func addEventNames(names *event.Names, scope event.Scope) (extended *event.Names, fits bool) {
 	extended, err := names.AddScope(scope)
 	if err != nil {
 		return nil, false

@@ -6,8 +6,9 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/codec"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"
@@ -16,7 +17,7 @@ import (
 // entryWith returns an entry that contains a small command followed by the given command.
 func entryWith(index uint64, command store.Command) *raft.Log {
 	small := store.Command{Member: &store.MemberCommand{ID: "n1"}}
-	times := store.EntryTimes{Stamp: consent.MinTime, Now: consent.MinTime, DueBy: consent.MinTime}
+	times := store.EntryTimes{Stamp: event.MinTime, Now: event.MinTime, DueBy: event.MinTime}
 	data := store.EncodeClockedEntry(times, "test", []store.Command{small, command})
 	return &raft.Log{Index: index, Term: 2, Data: data}
 }
@@ -24,11 +25,11 @@ func entryWith(index uint64, command store.Command) *raft.Log {
 func largePiece() store.Command {
 	piece := bytes.Repeat([]byte("a backup "), 10_000)
 	restore := &store.RestoreCommand{Epoch: 1, Piece: piece}
-	return store.Command{Rules: consent.NewestRules, Restore: restore}
+	return store.Command{Rules: version.NewestRules, Restore: restore}
 }
 
 func TestOnlyPiecesAreCompressed(t *testing.T) {
-	refold := store.Command{Rules: consent.EighthRules}
+	refold := store.Command{Rules: version.EighthRules}
 	refold.Refold = &store.RefoldCommand{Subjects: make([]store.Key, 5000)}
 	for name, tt := range map[string]struct {
 		command      store.Command

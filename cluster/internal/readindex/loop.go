@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/consentd/consentd/internal/freshness"
 	"github.com/consentd/consentd/internal/logs"
@@ -252,7 +253,7 @@ func (l *Loop) Ready() error {
 	// Compute the age with a View, so that readiness and consent checks agree on staleness. Use the
 	// higher bound, because a lowered bound applies only from the next proof.
 	bound := max(proof.bound, l.replica.StalenessBound())
-	view := consent.View{Head: &consent.Head{}, FreshAsOf: proof.asOf, Bound: bound}
+	view := backend.View{Head: &backend.Head{}, FreshAsOf: proof.asOf, Bound: bound}
 	if age, fresh := view.Age(l.replica.Now()); !fresh {
 		return fmt.Errorf("%w: freshness was last confirmed %s ago, but the staleness bound is %s",
 			consent.ErrStale, age.Round(time.Millisecond), bound)

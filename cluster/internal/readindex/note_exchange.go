@@ -7,6 +7,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/ctxsleep"
 	"github.com/hashicorp/raft"
 )
@@ -48,7 +49,7 @@ func (q *Querier) requireRecentNotes(ctx context.Context, epoch *election.Epoch)
 		// Wrap the time of the last fetch in a View, to reuse the staleness calculation in
 		// View.Age.
 		maxAge := 2 * q.member.StalenessBound() / exchangesPerBound
-		notes := consent.View{Head: &consent.Head{}, FreshAsOf: *asOf, Bound: maxAge}
+		notes := backend.View{Head: &backend.Head{}, FreshAsOf: *asOf, Bound: maxAge}
 		if _, recent := notes.Age(q.member.Now()); recent {
 			return nil
 		}

@@ -15,17 +15,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/callers"
+	"github.com/google/uuid"
 )
 
 // outboxExample runs one language's example outbox inside a test application from testdata/outbox.
@@ -265,7 +264,7 @@ func kill(cmd *exec.Cmd) {
 
 // writeFault injects an error before or after a write is applied.
 type writeFault interface {
-	before(w consent.Write) error
+	before(w backend.Write) error
 	after() error
 }
 
@@ -275,9 +274,9 @@ type faultyRecords struct {
 	fault writeFault
 }
 
-func (r faultyRecords) Write(ctx context.Context, w consent.Write) (consent.WriteResult, error) {
+func (r faultyRecords) Write(ctx context.Context, w backend.Write) (backend.WriteResult, error) {
 	if err := r.fault.before(w); err != nil {
-		return consent.WriteResult{}, err
+		return backend.WriteResult{}, err
 	}
 	result, err := r.Node.Write(ctx, w)
 	if err != nil {
@@ -294,8 +293,8 @@ const changedOutboxPolicy = `purposes:
 
 func (o *outboxExample) putPolicy(t *testing.T, document string) {
 	t.Helper()
-	_, _, err := o.node.PutPolicy(t.Context(), consent.PolicyPut{
-		Tenant: "default", RequestID: consent.RequestID(uuid.Must(uuid.NewV7())),
+	_, _, err := o.node.PutPolicy(t.Context(), backend.PolicyPut{
+		Tenant: "default", RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
 		Document: []byte(document),
 	})
 	if err != nil {

@@ -12,6 +12,8 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
@@ -29,9 +31,9 @@ func forEachOutbox(t *testing.T, test func(*testing.T, *outboxExample)) {
 	}
 }
 
-func hasConsent(w consent.Write) bool {
-	return slices.ContainsFunc(w.Events, func(e consent.SubjectEvent) bool {
-		return e.Event.Kind == consent.Granted
+func hasConsent(w backend.Write) bool {
+	return slices.ContainsFunc(w.Events, func(e event.SubjectEvent) bool {
+		return e.Event.Kind == event.Granted
 	})
 }
 
@@ -57,7 +59,7 @@ type randomFaults struct {
 // errInjected isn't retried by any client library, so the outbox must retry the write.
 var errInjected = errors.New("injected fault")
 
-func (f *randomFaults) before(w consent.Write) error {
+func (f *randomFaults) before(w backend.Write) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
@@ -205,7 +207,7 @@ func testLastClickWins(t *testing.T, o *outboxExample) {
 // fullDisk rejects writes that contain a consent while its flag is set.
 type fullDisk struct{ atomic.Bool }
 
-func (f *fullDisk) before(w consent.Write) error {
+func (f *fullDisk) before(w backend.Write) error {
 	if f.Load() && hasConsent(w) {
 		return consent.ErrStorageFull
 	}
@@ -316,7 +318,7 @@ type crashAfterConsent struct {
 	crash        sync.Once
 }
 
-func (f *crashAfterConsent) before(w consent.Write) error {
+func (f *crashAfterConsent) before(w backend.Write) error {
 	if hasConsent(w) {
 		f.consents.Add(1)
 	} else if f.consents.Load() > 0 {

@@ -9,32 +9,33 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/grpc/status"
-
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/impact"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/suggest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc/status"
 )
 
 // Policy returns the given version of the tenant's policy. Version 0 means the latest.
-func (c *Context) Policy(ctx context.Context, version int64) (policy *consentv1.Policy, err error) {
+func (c *Context) Policy(ctx context.Context, version int64) (pol *consentv1.Policy, err error) {
 	err = c.Call(ctx, func(ctx context.Context, server *Connection) error {
 		reply, err := server.Policies.GetPolicy(ctx, &consentv1.GetPolicyRequest{
 			Tenant:  c.NamedTenant(),
 			Version: version,
 		})
-		policy = reply.GetPolicy()
+		pol = reply.GetPolicy()
 		return err
 	})
-	return policy, err
+	return pol, err
 }
 
 // Permissions returns the permissions in the given policy version. Version 0 means the latest.
 func (c *Context) Permissions(ctx context.Context, version int64) ([]string, error) {
-	policy, err := c.Policy(ctx, version)
-	return policy.GetPermissions(), err
+	pol, err := c.Policy(ctx, version)
+	return pol.GetPermissions(), err
 }
 
 // CheckDeclared returns client.ErrUnknownPermission, with a suggestion, for the first name that the
@@ -50,7 +51,7 @@ func (c *Context) CheckDeclared(ctx context.Context, names ...string) error {
 	hasPurpose := func(name string) bool { return strings.HasPrefix(name, unknown[0]+"/") }
 	if i := slices.IndexFunc(permissions, hasPurpose); i >= 0 {
 		advice = fmt.Sprintf("add a channel, as in %s.", permissions[i])
-	} else if nearest := consent.Nearest(unknown[0], permissions); nearest != "" {
+	} else if nearest := suggest.Nearest(unknown[0], permissions); nearest != "" {
 		advice = fmt.Sprintf("did you mean %s?", nearest)
 	}
 	return apierrors.WithText(client.ErrUnknownPermission, fmt.Sprintf(
@@ -107,11 +108,11 @@ const MaxPolicyBytes = 1 << 20
 
 // CheckPolicy parses a policy locally. Unlike server errors, its errors include the file name and
 // line numbers.
-func CheckPolicy(path string, document []byte) (*consent.Policy, error) {
-	policy, err := consent.ParsePolicy(document)
-	invalid, found := errors.AsType[*consent.PolicyError](err)
+func CheckPolicy(path string, document []byte) (*policy.Policy, error) {
+	pol, err := rules.ParsePolicy(document)
+	invalid, found := errors.AsType[*policy.Error](err)
 	if !found {
-		return policy, err
+		return pol, err
 	}
 	text := "the policy is invalid, and was not applied:"
 	for _, fault := range invalid.Faults {
@@ -137,7 +138,7 @@ func (f FaultOutput) Format(file string) string {
 }
 
 // FaultOutputs converts policy errors or warnings to output.
-func FaultOutputs(found []consent.Fault) []FaultOutput {
+func FaultOutputs(found []policy.Fault) []FaultOutput {
 	faults := make([]FaultOutput, len(found))
 	for i, fault := range found {
 		faults[i] = FaultOutput(fault)

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/yamldoc"
 )
 
@@ -14,7 +15,7 @@ import (
 //
 // The warning isn't among Policy.Warnings, because commands print those to standard output, which
 // must stay the same across releases.
-func UnclassifiedWarning(policy *consent.Policy, document []byte) string {
+func UnclassifiedWarning(pol *policy.Policy, document []byte) string {
 	// A parsed policy doesn't distinguish false from an omitted key.
 	var declared struct{ Purposes map[string]classification }
 	root, invalid := yamldoc.Read(document)
@@ -23,8 +24,8 @@ func UnclassifiedWarning(policy *consent.Policy, document []byte) string {
 	}
 
 	var purposes []string
-	for i := range policy.Permissions {
-		p := &policy.Permissions[i]
+	for i := range pol.Permissions {
+		p := &pol.Permissions[i]
 		purpose := declared.Purposes[p.Purpose]
 		isClassified := purpose.isSet() || purpose.Channels[p.Channel].isSet()
 		mayAdvertise := p.HasBasis(consent.BasisConsent) ||

@@ -10,11 +10,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/consentd/consentd/internal/suggest"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
-
-	"github.com/consentd/consentd/consent"
 )
 
 // Prepare wires a root command to the context's streams and settings.
@@ -262,7 +261,7 @@ func warnMisspelledEnv(c *Context, root, cmd *cobra.Command) {
 // nearestSetting returns the setting that a name resembles, or "". It tries similar spellings
 // first, and then prefix matches in either direction.
 func nearestSetting(name string, known []string) string {
-	if nearest := consent.Nearest(name, known); nearest != "" {
+	if nearest := suggest.Nearest(name, known); nearest != "" {
 		return nearest
 	}
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/lists"
 )
@@ -34,7 +34,7 @@ func parseID(cell string) (string, *problem) {
 	}
 
 	// pandas writes an integer column as floats (16.0 for 16) if any cell is empty.
-	id := consent.RestoreSubject(cell)
+	id := subjectid.Restored(cell)
 	if _, reason, _ := subjectid.Diagnose(id, false); reason != "" {
 		return "", &problem{
 			what:   "the id " + reason,
@@ -46,11 +46,11 @@ func parseID(cell string) (string, *problem) {
 
 // doubtAbout explains why a valid id may be damaged, or returns nil. It can only guess: 1.002 may
 // be a customer number, or a spreadsheet's 1002.
-func doubtAbout(cell string, format cellReader, policy *consent.Policy) *problem {
+func doubtAbout(cell string, format cellReader, pol *policy.Policy) *problem {
 	if format.mayBeEscaped(cell) {
 		return &problem{what: "a backslash in the id may be an escape", remedy: exportUnescaped}
 	}
-	if text := lists.IDProblem(cell, policy); text != "" {
+	if text := lists.IDProblem(cell, pol); text != "" {
 		return &problem{remedy: "the id " + text}
 	}
 	return nil

@@ -7,6 +7,9 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/internal/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -27,7 +30,7 @@ func (l *Latest) replaces(other *Latest) bool {
 	return cmp.Or(
 		cmp.Compare(l.At, other.At),
 		cmp.Compare(l.Answer, other.Answer),
-		cmp.Compare(cmp.Or(other.Expires, consent.MaxTime), cmp.Or(l.Expires, consent.MaxTime)),
+		cmp.Compare(cmp.Or(other.Expires, event.MaxTime), cmp.Or(l.Expires, event.MaxTime)),
 	) > 0
 }
 
@@ -38,7 +41,7 @@ const partitionAnswers = 100_000
 // no particular order. It partitions the rows by id in a temporary file, and loads one partition at
 // a time.
 func (t *Table) EachLatest(
-	ctx context.Context, visit func(*consent.Permission, []Latest) error,
+	ctx context.Context, visit func(*policy.Permission, []Latest) error,
 ) error {
 	return t.eachPartition(ctx, func(partition *queue) error {
 		batches, err := t.latestIn(partition)
@@ -126,7 +129,7 @@ func (t *Table) partition(ctx context.Context, partitions []queue) error {
 				return err
 			}
 
-			c.id, _ = consent.NormalizeSubject(c.id, t.policy.KeepCase) // parseID has validated it
+			c.id, _ = subjectid.Normalize(c.id, t.policy.KeepCase) // parseID has validated it
 			index := maphash.String(seed, c.id) % uint64(len(partitions))
 			if err := partitions[index].add(c); err != nil {
 				return err

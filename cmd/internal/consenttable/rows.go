@@ -8,6 +8,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // row is a parsed table row.
@@ -31,7 +33,7 @@ const idColumn, noColumn = 0, -1
 // rowParser parses the cells of the layout's columns.
 type rowParser struct {
 	layout *Layout
-	policy *consent.Policy
+	policy *policy.Policy
 	times  timeParser
 
 	columns []column
@@ -58,10 +60,10 @@ type answerCell struct {
 }
 
 // newRowParser returns a parser for l. The policy must define all of l's permissions.
-func newRowParser(l *Layout, policy *consent.Policy) *rowParser {
+func newRowParser(l *Layout, pol *policy.Policy) *rowParser {
 	p := &rowParser{
 		layout:   l,
-		policy:   policy,
+		policy:   pol,
 		purposes: map[string][]int{},
 		times:    timeParser{zone: l.Zone},
 	}
@@ -83,7 +85,7 @@ func newRowParser(l *Layout, policy *consent.Policy) *rowParser {
 	p.expiresAt = p.addColumn(l.ExpiresAt, "--expires-at")
 	p.proof = p.addColumn(l.ProofColumn, "--proof-column")
 
-	for i, name := range permissionNames(policy) {
+	for i, name := range permissionNames(pol) {
 		p.purposes[name] = []int{i}
 	}
 	for value, names := range l.Purposes {
@@ -292,7 +294,7 @@ func (p *rowParser) parseEnd(granted *choice, cells []string) *problem {
 	if found != nil {
 		return p.withColumn(p.expiresAt, found)
 	}
-	if end.isZero() || end.Earliest.After(consent.MaxTime.Std()) {
+	if end.isZero() || end.Earliest.After(event.MaxTime.Std()) {
 		return nil
 	}
 

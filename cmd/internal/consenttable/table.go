@@ -4,7 +4,7 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -23,7 +23,7 @@ type Table struct {
 
 	paths  []string
 	layout *Layout
-	policy *consent.Policy
+	policy *policy.Policy
 
 	spool  textfile.Spool
 	queues []queue     // indexed by Answer

@@ -6,6 +6,10 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/store"
 )
 
@@ -30,12 +34,12 @@ func (l *Log) key() store.Key { return Key(l.random.IntN(l.IDs)) }
 
 func (l *Log) policy() store.Command {
 	limit := oneOf(l, "", ", expires_after: 1y", ", dormant_after: 2d")
-	if l.Rules >= consent.SixthRules && l.oneIn(4) {
+	if l.Rules >= version.SixthRules && l.oneIn(4) {
 		limit = ", once: true"
 	}
 
 	document := fmt.Appendf(nil, policyFormat, oneOf(l, 1, 2), l.oneIn(2), limit)
-	_, err := consent.ParsePolicyBy(document, l.Rules)
+	_, err := rules.ParsePolicyBy(document, l.Rules)
 	l.fail(err)
 
 	return store.Command{
@@ -46,12 +50,12 @@ func (l *Log) policy() store.Command {
 // events returns the events of one write.
 func (l *Log) events() (events []store.KeyedEvent) {
 	key := l.key()
-	if l.Rules >= consent.SecondRules {
+	if l.Rules >= version.SecondRules {
 		switch percent := l.random.IntN(100); {
 		case percent < 7:
 			return l.link()
 		case percent < 11:
-			return []store.KeyedEvent{{Key: key, Event: l.event(consent.Unlinked)}}
+			return []store.KeyedEvent{{Key: key, Event: l.event(event.Unlinked)}}
 		case percent < 19:
 			return []store.KeyedEvent{l.Retraction(key)}
 		}
@@ -73,7 +77,7 @@ func (l *Log) link() (events []store.KeyedEvent) {
 	members := l.random.Perm(group)[:oneOf(l, 2, 2, 3)]
 	slices.Sort(members)
 
-	link := consent.Event{Kind: consent.Linked, OccurredAt: l.time()}
+	link := event.Event{Kind: event.Linked, OccurredAt: l.time()}
 	for _, member := range members {
 		link.Linked = append(link.Linked, Key(first+member))
 	}
@@ -86,26 +90,26 @@ func (l *Log) link() (events []store.KeyedEvent) {
 // Retraction returns the retraction of an event in an id's history. If the history is empty, the
 // retraction names an unknown event.
 func (l *Log) Retraction(key store.Key) store.KeyedEvent {
-	history, _, err := l.Store.History(key, consent.HistoryPage{Limit: 1000})
+	history, _, err := l.Store.History(key, backend.HistoryPage{Limit: 1000})
 	l.fail(err)
 
-	retraction := consent.Retraction{Of: consent.EventID{1}, Reason: "mistake", Author: "desk"}
+	retraction := event.Retraction{Of: event.ID{1}, Reason: "mistake", Author: "desk"}
 	if len(history) > 0 {
 		mistake := oneOf(l, history...).Event
 		retraction.Of = mistake.ID()
 	}
 	return store.KeyedEvent{
 		Key:   key,
-		Event: consent.Event{Kind: consent.Retracted, Retraction: retraction},
+		Event: event.Event{Kind: event.Retracted, Retraction: retraction},
 	}
 }
 
 // newOrRepeated returns a new event for key, or replays a recent event, as a nightly sync would.
 func (l *Log) newOrRepeated(key store.Key) store.KeyedEvent {
 	if len(l.sent) == 0 || !l.oneIn(4) {
-		event := store.KeyedEvent{Key: key, Event: l.event(l.kind())}
-		l.sent = append(l.sent, event)
-		return event
+		ev := store.KeyedEvent{Key: key, Event: l.event(l.kind())}
+		l.sent = append(l.sent, ev)
+		return ev
 	}
 
 	again := oneOf(l, l.sent[max(0, len(l.sent)-60):]...)
@@ -119,13 +123,13 @@ func (l *Log) newOrRepeated(key store.Key) store.KeyedEvent {
 }
 
 // kind returns a random single-id event kind that every rules version supports.
-func (l *Log) kind() consent.EventKind {
+func (l *Log) kind() event.Kind {
 	if l.oneIn(2) {
-		return consent.Granted + consent.EventKind(l.random.IntN(int(consent.Erased)))
+		return event.Granted + event.Kind(l.random.IntN(int(event.Erased)))
 	}
-	return oneOf(l, consent.Granted, consent.Granted, consent.Granted, consent.Granted,
-		consent.AttributesSet, consent.AttributesSet, consent.Confirmed, consent.Used,
-		consent.Withdrawn)
+	return oneOf(l, event.Granted, event.Granted, event.Granted, event.Granted,
+		event.AttributesSet, event.AttributesSet, event.Confirmed, event.Used,
+		event.Withdrawn)
 }
 
 // time returns a random timestamp: zero, a frequently reused value, or a past or future time.
@@ -143,9 +147,9 @@ func (l *Log) time() consent.Time {
 }
 
 // event generates a random event of the given kind that is valid under l.Rules.
-func (l *Log) event(kind consent.EventKind) consent.Event {
+func (l *Log) event(kind event.Kind) event.Event {
 	for {
-		e := consent.Event{
+		e := event.Event{
 			Kind:       kind,
 			OccurredAt: l.time(),
 			Undated:    l.oneIn(8),
@@ -154,54 +158,54 @@ func (l *Log) event(kind consent.EventKind) consent.Event {
 		}
 
 		switch kind {
-		case consent.Granted:
+		case event.Granted:
 			e.Terms = l.terms()
-		case consent.Objected, consent.ObjectionLifted:
-			e.Objection = consent.ObjectionKind(l.random.IntN(int(consent.ObjectionProfiling) + 1))
-		case consent.EvidenceAdded:
+		case event.Objected, event.ObjectionLifted:
+			e.Objection = event.ObjectionKind(l.random.IntN(int(event.ObjectionProfiling) + 1))
+		case event.EvidenceAdded:
 			e.GrantAt = l.time()
-		case consent.AttributesSet:
+		case event.AttributesSet:
 			e.Attributes = l.attributes()
 		default:
 		}
 
-		if consent.ValidateEvent(e) == nil && e.RequiredRules() <= l.Rules {
+		if event.Validate(e) == nil && e.RequiredRules() <= l.Rules {
 			return e
 		}
 	}
 }
 
-func (l *Log) scope() consent.Scope {
+func (l *Log) scope() event.Scope {
 	switch l.random.IntN(8) {
 	case 0, 1:
-		return consent.Scope{}
+		return event.Scope{}
 	case 2:
-		return consent.Scope{Purposes: []string{oneOf(l, "news", "ads")}}
+		return event.Scope{Purposes: []string{oneOf(l, "news", "ads")}}
 	case 3:
-		return consent.Scope{Channels: []string{oneOf(l, "email", "phone")}}
+		return event.Scope{Channels: []string{oneOf(l, "email", "phone")}}
 	case 4:
-		return consent.Scope{Permissions: []string{"news/email", "news/phone"}}
+		return event.Scope{Permissions: []string{"news/email", "news/phone"}}
 	case 5:
-		return consent.Scope{Permissions: []string{oneOf(l, "news/post", "ads/web", "crm", "x")}}
+		return event.Scope{Permissions: []string{oneOf(l, "news/post", "ads/web", "crm", "x")}}
 	default:
-		return consent.Scope{Permissions: []string{oneOf(l, "news/email", "news/phone")}}
+		return event.Scope{Permissions: []string{oneOf(l, "news/email", "news/phone")}}
 	}
 }
 
-func (l *Log) evidence() consent.Evidence {
+func (l *Log) evidence() event.Evidence {
 	if l.oneIn(4) {
-		return consent.Evidence{}
+		return event.Evidence{}
 	}
 
-	evidence := consent.Evidence{
+	evidence := event.Evidence{
 		NoticeVersion: oneOf[uint32](l, 0, 1, 3, 3, 3),
-		Method:        consent.MethodWebForm,
+		Method:        event.MethodWebForm,
 		Source:        oneOf(l, "shop", "shop", "crm"),
 		Reference:     oneOf(l, "", "form-1", "form-1", "form-2", "form-3"),
 	}
 	if l.oneIn(8) {
-		evidence.Method = oneOf(l, consent.MethodUnknown, consent.MethodBanner,
-			consent.MethodPhone, consent.MethodPreTicked)
+		evidence.Method = oneOf(l, event.MethodUnknown, event.MethodBanner,
+			event.MethodPhone, event.MethodPreTicked)
 	}
 	if l.oneIn(10) {
 		evidence.NoticeHash = strings.Repeat("h", 32)
@@ -209,8 +213,8 @@ func (l *Log) evidence() consent.Evidence {
 	return evidence
 }
 
-func (l *Log) terms() consent.Terms {
-	terms := consent.Terms{Explicit: l.oneIn(5), OverridesRestriction: l.oneIn(10)}
+func (l *Log) terms() event.Terms {
+	terms := event.Terms{Explicit: l.oneIn(5), OverridesRestriction: l.oneIn(10)}
 	if l.oneIn(8) {
 		terms.ValidFrom = l.stamp + oneOf(l, -day, minute, 30*day)
 	}
@@ -220,22 +224,22 @@ func (l *Log) terms() consent.Terms {
 	return terms
 }
 
-func (l *Log) attributes() consent.Attributes {
+func (l *Log) attributes() event.Attributes {
 	if l.oneIn(8) {
-		return consent.Attributes{GuardianAuthorised: new(l.oneIn(2))}
+		return event.Attributes{GuardianAuthorised: new(l.oneIn(2))}
 	}
 
-	inMay := func(year uint16) consent.Date { return consent.Date{Year: year, Month: 5, Day: 1} }
-	return consent.Attributes{
-		BirthDate:          sometimes(l, consent.Date{}, inMay(1980), inMay(2018)),
+	inMay := func(year uint16) event.Date { return event.Date{Year: year, Month: 5, Day: 1} }
+	return event.Attributes{
+		BirthDate:          sometimes(l, event.Date{}, inMay(1980), inMay(2018)),
 		Country:            sometimes(l, "", "DE", "AT"),
 		GuardianAuthorised: sometimes(l, true, false),
-		Relationship:       oneOf[consent.Relationship](l, 0, 0, 0, 1, 2, 2, 3),
+		Relationship:       oneOf[event.Relationship](l, 0, 0, 0, 1, 2, 2, 3),
 		AddressFromSale:    sometimes(l, true, true, false),
 		OptOutNoticeGiven:  sometimes(l, true, true, false),
 		ContractActive:     sometimes(l, true, false),
 		Business:           sometimes(l, true, false),
-		LastSale:           sometimes(l, consent.Date{}, inMay(2024), inMay(2026)),
+		LastSale:           sometimes(l, event.Date{}, inMay(2024), inMay(2026)),
 	}
 }
 

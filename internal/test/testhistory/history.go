@@ -9,6 +9,10 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // History is a sequence of states, oldest first. Subjects are identified by number. It isn't safe
@@ -82,12 +86,12 @@ func (h *History) Find(at consent.Revision) (i int, found bool) {
 }
 
 // Record returns a subject's record, which is nil before the first change.
-func (s *State) Record(subject int) consent.Record {
+func (s *State) Record(subject int) rules.Record {
 	if s.lastChange[subject] == 0 {
 		return nil
 	}
-	event := consent.Event{Kind: consent.Erased, OccurredAt: consent.TimeOf(time.Unix(1.7e9, 0))}
-	record, _ := consent.Fold(nil, event, consent.FoldContext{
+	ev := event.Event{Kind: event.Erased, OccurredAt: consent.TimeOf(time.Unix(1.7e9, 0))}
+	record, _ := rules.Fold(nil, ev, rules.FoldContext{
 		Tenant: 1,
 		Index:  s.lastChange[subject],
 	})
@@ -95,18 +99,18 @@ func (s *State) Record(subject int) consent.Record {
 }
 
 // Tenant returns the test tenant, with this state's epoch and policy version.
-func (s *State) Tenant() *consent.Tenant {
-	return &consent.Tenant{
+func (s *State) Tenant() *policy.Tenant {
+	return &policy.Tenant{
 		Name:   "shop",
 		Number: 1,
 		Epoch:  s.At.Epoch,
-		Policy: &consent.Policy{Version: s.Policy},
+		Policy: &policy.Policy{Version: s.Policy},
 	}
 }
 
 // JudgeView verifies that v matches a state in the history, and that no later state was
 // acknowledged before v.FreshAsOf.
-func (h *History) JudgeView(v consent.View) error {
+func (h *History) JudgeView(v backend.View) error {
 	i, found := h.Find(v.Revision)
 	if !found {
 		return fmt.Errorf("revision %+v not found in the history", v.Revision)
@@ -123,7 +127,7 @@ func (h *History) JudgeView(v consent.View) error {
 
 // JudgeRecord returns an error unless record was the subject's record at some revision between from
 // and to, within from's epoch.
-func (h *History) JudgeRecord(from, to consent.Revision, subject int, record consent.Record) error {
+func (h *History) JudgeRecord(from, to consent.Revision, subject int, record rules.Record) error {
 	first, _ := h.Find(from)
 	last, _ := h.Find(to)
 	for i := first; i <= last; i++ {

@@ -7,6 +7,10 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
@@ -28,18 +32,18 @@ var monday = time.Date(2026, time.June, 1, 0, 0, 0, 0, time.UTC)
 // visitor is a person whose signals are recorded in memory.
 type visitor struct {
 	t        *testing.T
-	tenant   *consent.Tenant
-	recorded []consent.RecordedEvent
+	tenant   *policy.Tenant
+	recorded []backend.RecordedEvent
 	now      consent.Time
 }
 
 func newVisitor(t *testing.T) *visitor {
 	t.Helper()
-	parsed, err := consent.ParsePolicy([]byte(testPolicy))
+	parsed, err := rules.ParsePolicy([]byte(testPolicy))
 	if err != nil {
 		t.Fatal(err)
 	}
-	tenant := &consent.Tenant{Name: "shop", Number: 1}
+	tenant := &policy.Tenant{Name: "shop", Number: 1}
 	tenant.Policy, tenant.Names, err = parsed.Bind(1, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -47,8 +51,8 @@ func newVisitor(t *testing.T) *visitor {
 	return &visitor{t: t, tenant: tenant, now: consent.TimeOf(monday.AddDate(0, 0, 7))}
 }
 
-// Last implements consent.Overrides. It returns 0 because no other person has events.
-func (*visitor) Last(*consent.Tenant, consent.EventKind, *consent.Permission) consent.Time {
+// Last implements backend.Overrides. It returns 0 because no other person has events.
+func (*visitor) Last(*policy.Tenant, event.Kind, *policy.Permission) consent.Time {
 	return 0
 }
 
@@ -61,32 +65,32 @@ func (v *visitor) send(sent *consentv1.Signals) (added int) {
 		v.t.Fatal(err)
 	}
 
-	person := consent.PersonEvents{IDs: [][]consent.RecordedEvent{v.recorded}, Overrides: v}
+	person := backend.PersonEvents{IDs: [][]backend.RecordedEvent{v.recorded}, Overrides: v}
 	history := NewHistory(statement, v.tenant, person)
 	for _, e := range statement.Events(history) {
 		if !history.Contains(&e) {
 			index := uint64(len(v.recorded) + 1)
 			v.recorded = append(v.recorded,
-				consent.RecordedEvent{Event: e.Clamped(v.now), Stamp: v.now, Index: index})
+				backend.RecordedEvent{Event: e.Clamped(v.now), Stamp: v.now, Index: index})
 			added++
 		}
 	}
 
-	slices.SortStableFunc(v.recorded, func(a, b consent.RecordedEvent) int {
+	slices.SortStableFunc(v.recorded, func(a, b backend.RecordedEvent) int {
 		return cmp.Compare(a.Event.OccurredAt, b.Event.OccurredAt)
 	})
 	return added
 }
 
 func (v *visitor) isAllowed() bool {
-	var events []consent.Event
+	var events []event.Event
 	for i := range v.recorded {
 		events = append(events, v.recorded[i].ToFold())
 	}
 
-	record := consent.FoldHistory(events, consent.FoldContext{Tenant: 1, Names: v.tenant.Names})
+	record := rules.FoldHistory(events, rules.FoldContext{Tenant: 1, Names: v.tenant.Names})
 	ads := v.tenant.Policy.Permission("ads")
-	return consent.Decide(ads, record, consent.Question{}, v.now).Allowed
+	return rules.Decide(ads, record, rules.Question{}, v.now).Allowed
 }
 
 // TestOrderOfSignals checks the decision after each sequence of signals, and that replaying the

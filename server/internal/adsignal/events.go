@@ -7,12 +7,14 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/privacysignal"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 )
 
 // Events returns the events that record the statement, each about one permission.
-func (s *Statement) Events(h *History) (events []consent.Event) {
+func (s *Statement) Events(h *History) (events []event.Event) {
 	for _, answer := range s.answers {
 		p := answer.permission
 
@@ -30,21 +32,21 @@ func (s *Statement) Events(h *History) (events []consent.Event) {
 		}
 
 		if answer.objects {
-			events = append(events, s.objection(consent.ObjectionProfiling, p, h),
-				s.objection(consent.ObjectionUnclear, p, h))
+			events = append(events, s.objection(event.ObjectionProfiling, p, h),
+				s.objection(event.ObjectionUnclear, p, h))
 		}
 	}
 	return events
 }
 
 // stringEvent returns an event for a permission, with the TC string as its evidence.
-func (s *Statement) stringEvent(kind consent.EventKind, p *consent.Permission) consent.Event {
-	return consent.Event{
+func (s *Statement) stringEvent(kind event.Kind, p *policy.Permission) event.Event {
+	return event.Event{
 		Kind:  kind,
-		Scope: consent.Scope{Permissions: []string{p.Name}},
-		Evidence: consent.Evidence{
+		Scope: event.Scope{Permissions: []string{p.Name}},
+		Evidence: event.Evidence{
 			NoticeVersion: p.NoticeCurrent,
-			Method:        consent.MethodBanner,
+			Method:        event.MethodBanner,
 			Source:        s.tcString.Source,
 			Reference:     s.tcString.Reference,
 		},
@@ -52,10 +54,10 @@ func (s *Statement) stringEvent(kind consent.EventKind, p *consent.Permission) c
 }
 
 // replayOf returns a copy of a recorded event, limited to one permission, to be written again.
-func replayOf(recorded *consent.Event, p *consent.Permission) consent.Event {
+func replayOf(recorded *event.Event, p *policy.Permission) event.Event {
 	e := *recorded
-	e.Scope = consent.Scope{Permissions: []string{p.Name}}
-	e.Recorded = consent.Recording{}
+	e.Scope = event.Scope{Permissions: []string{p.Name}}
+	e.Recorded = event.Recording{}
 	return e
 }
 
@@ -64,10 +66,10 @@ func replayOf(recorded *consent.Event, p *consent.Permission) consent.Event {
 // renewal. Otherwise the recorded opt-out is replayed. The store keeps only the original and the
 // latest renewal.
 func (h *History) renewOrReplay(
-	e consent.Event, recorded *consent.Event, p *consent.Permission,
-) consent.Event {
+	e event.Event, recorded *event.Event, p *policy.Permission,
+) event.Event {
 	renewBefore := h.renewRefusalsBefore
-	if e.Kind == consent.Objected {
+	if e.Kind == event.Objected {
 		renewBefore = h.renewObjectionsBefore
 	}
 
@@ -87,21 +89,21 @@ func (h *History) renewOrReplay(
 //
 // A repeated TC string may be a new refusal. If a person rejects, accepts and rejects again on one
 // day, both refusals have the same TC string, and the second must still end the consent.
-func (s *Statement) refusal(p *consent.Permission, h *History) consent.Event {
-	e := s.stringEvent(consent.Refused, p)
+func (s *Statement) refusal(p *policy.Permission, h *History) event.Event {
+	e := s.stringEvent(event.Refused, p)
 
 	// Without a click time, the refusal may have happened at any time that day, so it is dated at
 	// the end of the day. A time before the string's day is ignored.
 	hasOwnTime := s.occurredAt != 0 && s.occurredAt >= s.stringTime-convert.ClockSkew
-	var recorded *consent.Event
+	var recorded *event.Event
 	switch {
 	case hasOwnTime && s.hasTimeOfClick():
 		e.OccurredAt = s.occurredAt
 	case hasOwnTime:
 		e.OccurredAt = min(s.occurredAt+dayLength-1, s.now)
 	default:
-		isSameString := func(known *consent.Event) bool {
-			return known.Kind == consent.Refused && known.Evidence.Reference == s.tcString.Reference
+		isSameString := func(known *event.Event) bool {
+			return known.Kind == event.Refused && known.Evidence.Reference == s.tcString.Reference
 		}
 		recorded = h.currentOptOut(p, isSameString)
 		e.OccurredAt = min(s.stringTime+dayLength-1, s.now)
@@ -118,20 +120,20 @@ func (s *Statement) refusal(p *consent.Permission, h *History) consent.Event {
 // objection returns the event for a Global Privacy Control or "do not sell" objection to a
 // permission.
 func (s *Statement) objection(
-	kind consent.ObjectionKind, p *consent.Permission, h *History,
-) consent.Event {
-	e := consent.Event{
-		Kind:      consent.Objected,
+	kind event.ObjectionKind, p *policy.Permission, h *History,
+) event.Event {
+	e := event.Event{
+		Kind:      event.Objected,
 		Objection: kind,
-		Scope:     consent.Scope{Permissions: []string{p.Name}},
-		Evidence:  consent.Evidence{Source: s.objectionSource},
+		Scope:     event.Scope{Permissions: []string{p.Name}},
+		Evidence:  event.Evidence{Source: s.objectionSource},
 	}
 
 	// Use the caller's timestamp, with two exceptions: if the request has a TC string, the
 	// timestamp belongs to that string; and if a recorded TC string is at least as new, it could
 	// override the objection. In those cases the objection is dated on arrival, after all recorded
 	// events.
-	isLaterString := func(known consent.Event) bool {
+	isLaterString := func(known event.Event) bool {
 		return isFromString(&known) && mayOverride(&known) && known.OccurredAt >= s.occurredAt
 	}
 	isTimeOfString := s.tcString != (privacysignal.Evidence{})
@@ -139,7 +141,7 @@ func (s *Statement) objection(
 		e.OccurredAt = s.occurredAt
 	}
 
-	isSame := func(known *consent.Event) bool {
+	isSame := func(known *event.Event) bool {
 		return isSignalObjection(known) && known.Objection == kind
 	}
 	return h.renewOrReplay(e.WithPlausibleTime(), h.currentOptOut(p, isSame), p)
@@ -150,19 +152,19 @@ func (s *Statement) objection(
 func (s *Statement) hasTimeOfClick() bool { return s.occurredAt%dayLength != 0 }
 
 // isConsentOfString reports whether e is a consent that came from the TC string in s.
-func (s *Statement) isConsentOfString(e *consent.Event) bool {
-	return e.Kind == consent.Granted && e.Evidence.Reference == s.tcString.Reference
+func (s *Statement) isConsentOfString(e *event.Event) bool {
+	return e.Kind == event.Granted && e.Evidence.Reference == s.tcString.Reference
 }
 
 // isClickOfString is like isConsentOfString, but also requires that e's timestamp is the time at
 // which the person clicked.
-func (s *Statement) isClickOfString(e *consent.Event) bool {
+func (s *Statement) isClickOfString(e *event.Event) bool {
 	return s.isConsentOfString(e) && !e.Undated && e.Terms.ValidFrom == 0
 }
 
 // consent returns the event for the TC string's consent to a permission. The consent expires with
 // the TC string.
-func (s *Statement) consent(p *consent.Permission, h *History) consent.Event {
+func (s *Statement) consent(p *policy.Permission, h *History) event.Event {
 	e := s.datedConsent(p, h)
 	if h.isRetractedOrErased(&e) { // a different expiry would make it a new event
 		return e
@@ -178,7 +180,7 @@ func (s *Statement) consent(p *consent.Permission, h *History) consent.Event {
 
 // datedConsent returns the TC string's consent to a permission, without an expiry. Its timestamp
 // determines which opt-outs it overrides.
-func (s *Statement) datedConsent(p *consent.Permission, h *History) consent.Event {
+func (s *Statement) datedConsent(p *policy.Permission, h *History) event.Event {
 	// If this TC string's consent is already recorded with a click time, replay it with that time.
 	if click := latest(h.all, p, s.isClickOfString); click != nil {
 		return replayOf(click, p)
@@ -186,7 +188,7 @@ func (s *Statement) datedConsent(p *consent.Permission, h *History) consent.Even
 
 	// Use the caller's click time, unless the consent would then override Global Privacy Control,
 	// or a refusal that may be newer than the TC string.
-	e := s.stringEvent(consent.Granted, p)
+	e := s.stringEvent(event.Granted, p)
 	refusal := h.stringRefusal(p)
 	if s.hasTimeOfClick() && !h.hasSignalObjection(p) && !s.mayBeFromOldTab(refusal, h) {
 		e.OccurredAt = min(s.occurredAt, s.firstKnownAt(h))
@@ -215,10 +217,10 @@ func (s *Statement) datedConsent(p *consent.Permission, h *History) consent.Even
 }
 
 // firstKnownAt returns the earliest time at which the TC string's consent was given or recorded
-// under any id, or consent.MaxTime if it never was. The click time is capped at this value, so that
+// under any id, or event.MaxTime if it never was. The click time is capped at this value, so that
 // resending the string with a newer timestamp can't override a withdrawal.
 func (s *Statement) firstKnownAt(h *History) consent.Time {
-	first := consent.MaxTime
+	first := event.MaxTime
 	for _, events := range append(h.ids(), h.all) {
 		for i := range events {
 			switch e := &events[i]; {
@@ -234,29 +236,29 @@ func (s *Statement) firstKnownAt(h *History) consent.Time {
 
 // recordedConsent returns the TC string's recorded consent to a permission, or nil. It prefers a
 // dated consent, because only that can override a refusal.
-func (s *Statement) recordedConsent(p *consent.Permission, h *History) *consent.Event {
-	isDated := func(e *consent.Event) bool { return s.isConsentOfString(e) && !e.Undated }
+func (s *Statement) recordedConsent(p *policy.Permission, h *History) *event.Event {
+	isDated := func(e *event.Event) bool { return s.isConsentOfString(e) && !e.Undated }
 	return cmp.Or(latest(h.all, p, isDated), latest(h.all, p, s.isConsentOfString))
 }
 
 // endOfRefusalDay returns the midnight after the date of a refusal's TC string, or the instant
 // after the refusal if that is later.
-func endOfRefusalDay(refusal *consent.Event) consent.Time {
+func endOfRefusalDay(refusal *event.Event) consent.Time {
 	return max(dayAfter(refusal), refusal.OccurredAt+1)
 }
 
 // isOfLaterDay reports whether the TC string is from a later day than the refusal.
-func (s *Statement) isOfLaterDay(refusal *consent.Event) bool {
+func (s *Statement) isOfLaterDay(refusal *event.Event) bool {
 	return s.stringTime >= endOfRefusalDay(refusal)
 }
 
 // mayBeFromOldTab reports whether the TC string was recorded before the refusal, and isn't from a
 // later day. A browser tab left open may still send such an outdated TC string. refusal may be nil.
-func (s *Statement) mayBeFromOldTab(refusal *consent.Event, h *History) bool {
+func (s *Statement) mayBeFromOldTab(refusal *event.Event, h *History) bool {
 	if refusal == nil || s.isOfLaterDay(refusal) {
 		return false
 	}
-	return h.anyID(func(e consent.Event) bool {
+	return h.anyID(func(e event.Event) bool {
 		switch {
 		case !s.isConsentOfString(&e):
 			return false
@@ -276,7 +278,7 @@ func (s *Statement) mayBeFromOldTab(refusal *consent.Event, h *History) bool {
 // she must have given it after the refusal. Likewise, a string dated after the day of her erasure
 // can't be one of the erased strings.
 func (s *Statement) timeWithoutClick(
-	refusal *consent.Event, p *consent.Permission, h *History,
+	refusal *event.Event, p *policy.Permission, h *History,
 ) (at consent.Time, isAllowed bool) {
 	if refusal != nil {
 		at = endOfRefusalDay(refusal)
@@ -309,31 +311,31 @@ func (s *Statement) timeWithoutClick(
 // string. A new consent isn't enough, because under other legal bases the refusal acts as an
 // objection. The event is needed even if p is based on consent: the refusal also blocks other
 // advertising that doesn't require consent, under this policy or a later one.
-func (s *Statement) revocation(p *consent.Permission, h *History) (consent.Event, bool) {
+func (s *Statement) revocation(p *policy.Permission, h *History) (event.Event, bool) {
 	refusal := h.stringRefusal(p)
 	if refusal == nil || h.hasNonStringOptOut(p, 0) {
-		return consent.Event{}, false
+		return event.Event{}, false
 	}
 
 	// If the refusal is already revoked, write no new event. Replay the recorded revocation only if
 	// it came from this TC string.
-	isRevocation := func(e *consent.Event) bool {
-		return e.Kind == consent.ObjectionLifted && isFromString(e) &&
+	isRevocation := func(e *event.Event) bool {
+		return e.Kind == event.ObjectionLifted && isFromString(e) &&
 			e.OccurredAt > refusal.OccurredAt
 	}
 	if recorded := latest(h.own, p, isRevocation); recorded != nil {
 		return replayOf(recorded, p), recorded.Evidence.Reference == s.tcString.Reference
 	}
 
-	e := s.stringEvent(consent.ObjectionLifted, p)
-	e.Objection = consent.ObjectionProcessing
+	e := s.stringEvent(event.ObjectionLifted, p)
+	e.Objection = event.ObjectionProcessing
 	switch {
 	case s.isOfLaterDay(refusal):
 		e.OccurredAt = endOfRefusalDay(refusal)
 	case s.isNewClickAfter(refusal, h):
 		e.OccurredAt = refusal.OccurredAt + 1
 	default:
-		return consent.Event{}, false
+		return event.Event{}, false
 	}
 	return e, true
 }
@@ -341,7 +343,7 @@ func (s *Statement) revocation(p *consent.Permission, h *History) (consent.Event
 // isNewClickAfter reports whether the person answered the banner again after a refusal on the same
 // day. The TC string must contain a consent, because replays are detected by their recorded consent
 // events.
-func (s *Statement) isNewClickAfter(refusal *consent.Event, h *History) bool {
+func (s *Statement) isNewClickAfter(refusal *event.Event, h *History) bool {
 	hasConsent := slices.ContainsFunc(s.answers, func(a permissionAnswer) bool {
 		return a.inString == consents && !a.objects
 	})
@@ -355,13 +357,13 @@ func (s *Statement) isNewClickAfter(refusal *consent.Event, h *History) bool {
 // events: the revocation that precedes a consent, and the profiling objection that accompanies a
 // general objection. It also returns the events in retracted, with their indexes in that list.
 func Report(
-	events []consent.Event, effects []consentv1.Effect, retracted []*consentv1.StillRetracted,
+	events []event.Event, effects []consentv1.Effect, retracted []*consentv1.StillRetracted,
 ) (list []*consentv1.RecordedSignal, listedRetracted []*consentv1.StillRetracted) {
 	for i, effect := range effects {
 		permission := events[i].Scope.Permissions[0]
-		precedesConsent := i+1 < len(events) && events[i+1].Kind == consent.Granted &&
+		precedesConsent := i+1 < len(events) && events[i+1].Kind == event.Granted &&
 			events[i+1].Scope.Permissions[0] == permission
-		if precedesConsent || events[i].Objection == consent.ObjectionProfiling {
+		if precedesConsent || events[i].Objection == event.ObjectionProfiling {
 			continue
 		}
 

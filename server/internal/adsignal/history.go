@@ -7,34 +7,38 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/privacysignal"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // History contains a person's recorded events. The record isn't enough, because it doesn't store
 // the source of an opt-out. All slices are ordered oldest first, and may omit filtered events.
 type History struct {
 	// all contains the id's events, including retracted and erased ones.
-	all []consent.Event
+	all []event.Event
 	// own contains the id's effective events.
-	own []consent.Event
+	own []event.Event
 	// linked contains the effective events of each linked id.
-	linked [][]consent.Event
+	linked [][]event.Event
 	// lacksLinked is set if the linked ids have too many events to read.
 	lacksLinked bool
 	// Refusals and objections older than these cutoffs may have been overridden, so they are
 	// recorded again ("renewed") if the request repeats them.
 	renewRefusalsBefore, renewObjectionsBefore consent.Time
 
-	tenant *consent.Tenant
+	tenant *policy.Tenant
 	// nonStringRecords caches one record per id, built only from the blocking events that didn't
 	// come from a TC string. The key is the time up to which erasures were ignored in building
 	// them.
-	nonStringRecords map[consent.Time][]consent.Record
+	nonStringRecords map[consent.Time][]rules.Record
 }
 
 // NewHistory builds the History for one RecordSignal call. It accepts either all of the person's
 // events or the subset selected by sent.NewFilter.
-func NewHistory(sent *Statement, t *consent.Tenant, person consent.PersonEvents) *History {
+func NewHistory(sent *Statement, t *policy.Tenant, person backend.PersonEvents) *History {
 	own := person.IDs[0]
 	h := &History{tenant: t, own: applyingEvents(own), lacksLinked: person.LacksLinked}
 	for i := range own {
@@ -50,21 +54,21 @@ func NewHistory(sent *Statement, t *consent.Tenant, person consent.PersonEvents)
 
 // Contains reports whether an equal event is recorded under the id, even if it was retracted or
 // erased.
-func (h *History) Contains(e *consent.Event) bool { return contains(h.all, e) }
+func (h *History) Contains(e *event.Event) bool { return contains(h.all, e) }
 
 // setRenewalTimes finds the latest events that may override a refusal or an objection. Opt-outs
 // older than those must be recorded again. All permissions share the two cutoffs, so that a
 // concurrent consent can't override only some of the request's opt-outs.
-func (h *History) setRenewalTimes(sent *Statement, overrides consent.Overrides) {
+func (h *History) setRenewalTimes(sent *Statement, overrides backend.Overrides) {
 	refusals := h.lastReassignment()
 	objections := refusals
 	for _, answer := range sent.answers {
 		p := answer.permission
 		if answer.inString == refuses {
-			refusals = max(refusals, overrides.Last(h.tenant, consent.Refused, p))
+			refusals = max(refusals, overrides.Last(h.tenant, event.Refused, p))
 		}
 		if answer.objects {
-			objections = max(objections, overrides.Last(h.tenant, consent.Objected, p))
+			objections = max(objections, overrides.Last(h.tenant, event.Objected, p))
 		}
 	}
 	h.renewRefusalsBefore, h.renewObjectionsBefore = refusals, objections
@@ -77,9 +81,9 @@ func (h *History) lastReassignment() consent.Time {
 	var invalidatedAt, unlinkedAt consent.Time
 	for i := range h.own {
 		switch e := &h.own[i]; e.Kind {
-		case consent.Invalidated:
+		case event.Invalidated:
 			invalidatedAt = max(invalidatedAt, e.OccurredAt)
-		case consent.Unlinked:
+		case event.Unlinked:
 			unlinkedAt = max(unlinkedAt, e.OccurredAt)
 		}
 	}
@@ -99,29 +103,29 @@ type filter struct {
 
 // answerKind is the key by which filter deduplicates consents and signal events.
 type answerKind struct {
-	kind                               consent.EventKind
-	objection                          consent.ObjectionKind
+	kind                               event.Kind
+	objection                          event.ObjectionKind
 	isFromString, isUndated, isRenewal bool
 	permission                         string
 }
 
 // NewFilter returns a filter that selects the recorded events that s.Events needs. The filter must
 // be called with a single id's events, newest first.
-func (s *Statement) NewFilter() func(*consent.Event) bool {
+func (s *Statement) NewFilter() func(*event.Event) bool {
 	f := filter{reference: s.tcString.Reference, isSeen: map[answerKind]bool{}}
 	return f.wants
 }
 
-func (f *filter) wants(e *consent.Event) bool {
+func (f *filter) wants(e *event.Event) bool {
 	isSignal := isFromString(e) || isSignalObjection(e)
-	isAnswer := e.Kind == consent.Granted || (isSignal && len(e.Scope.Permissions) > 0)
+	isAnswer := e.Kind == event.Granted || (isSignal && len(e.Scope.Permissions) > 0)
 	switch {
 	case f.reference != "" && e.Evidence.Reference == f.reference:
 		// Keep all events from this TC string, however old, to detect replays.
 		return true
-	case e.Kind == consent.Unlinked:
+	case e.Kind == event.Unlinked:
 		return f.isFirstSeen(answerKind{kind: e.Kind})
-	case !isAnswer || (e.Kind == consent.Granted && e.IsDenial()):
+	case !isAnswer || (e.Kind == event.Granted && e.IsDenial()):
 		return e.CoversPurpose() || mayOverride(e)
 	}
 
@@ -143,16 +147,16 @@ func (f *filter) isFirstSeen(kind answerKind) bool {
 }
 
 // applyingEvents returns the events of one id that are neither retracted nor erased.
-func applyingEvents(recorded []consent.RecordedEvent) []consent.Event {
-	var events []consent.Event
+func applyingEvents(recorded []backend.RecordedEvent) []event.Event {
+	var events []event.Event
 	for i := range recorded {
 		if recorded[i].RetainedUntil == 0 {
 			events = append(events, recorded[i].ToFold())
 		}
 	}
 
-	var applying []consent.Event
-	retractedBy := consent.Retractions(events)
+	var applying []event.Event
+	retractedBy := rules.Retractions(events)
 	for i := range events {
 		if len(retractedBy) == 0 || retractedBy[i] < 0 {
 			applying = append(applying, events[i])
@@ -162,34 +166,34 @@ func applyingEvents(recorded []consent.RecordedEvent) []consent.Event {
 }
 
 // ids returns the effective events of each of the person's ids.
-func (h *History) ids() [][]consent.Event {
-	return append([][]consent.Event{h.own}, h.linked...)
+func (h *History) ids() [][]event.Event {
+	return append([][]event.Event{h.own}, h.linked...)
 }
 
 // contains reports whether events contains an event equal to e.
-func contains(events []consent.Event, e *consent.Event) bool {
-	return slices.ContainsFunc(events, func(known consent.Event) bool {
+func contains(events []event.Event, e *event.Event) bool {
+	return slices.ContainsFunc(events, func(known event.Event) bool {
 		return known.OccurredAt == e.OccurredAt && known.ID() == e.ID()
 	})
 }
 
 // isRetractedOrErased reports whether an event was recorded under the id, and then retracted or
 // erased.
-func (h *History) isRetractedOrErased(e *consent.Event) bool {
+func (h *History) isRetractedOrErased(e *event.Event) bool {
 	return contains(h.all, e) && !contains(h.own, e)
 }
 
 // anyID reports whether any of the person's ids has an effective event that matches.
-func (h *History) anyID(matches func(consent.Event) bool) bool {
-	return slices.ContainsFunc(h.ids(), func(events []consent.Event) bool {
+func (h *History) anyID(matches func(event.Event) bool) bool {
+	return slices.ContainsFunc(h.ids(), func(events []event.Event) bool {
 		return slices.ContainsFunc(events, matches)
 	})
 }
 
 // latest returns the latest matching event for a permission, or nil.
 func latest(
-	events []consent.Event, p *consent.Permission, matches func(*consent.Event) bool,
-) *consent.Event {
+	events []event.Event, p *policy.Permission, matches func(*event.Event) bool,
+) *event.Event {
 	for i := len(events) - 1; i >= 0; i-- {
 		if e := &events[i]; matches(e) && e.Covers(p.Name) {
 			return e
@@ -198,29 +202,29 @@ func latest(
 	return nil
 }
 
-func isFromString(e *consent.Event) bool {
-	return e.Evidence.Method == consent.MethodBanner &&
+func isFromString(e *event.Event) bool {
+	return e.Evidence.Method == event.MethodBanner &&
 		strings.HasPrefix(e.Evidence.Source, privacysignal.SourceTCF)
 }
 
-func isStringRefusal(e *consent.Event) bool { return e.Kind == consent.Refused && isFromString(e) }
+func isStringRefusal(e *event.Event) bool { return e.Kind == event.Refused && isFromString(e) }
 
 // isStringConsent reports whether e is a dated consent from a TC string. Such a consent may
 // override an opt-out.
-func isStringConsent(e *consent.Event) bool {
-	return e.Kind == consent.Granted && !e.Undated && isFromString(e)
+func isStringConsent(e *event.Event) bool {
+	return e.Kind == event.Granted && !e.Undated && isFromString(e)
 }
 
-func isSignalObjection(e *consent.Event) bool {
-	return e.Kind == consent.Objected && privacysignal.ObjectionPrefix(e.Evidence.Source) != ""
+func isSignalObjection(e *event.Event) bool {
+	return e.Kind == event.Objected && privacysignal.ObjectionPrefix(e.Evidence.Source) != ""
 }
 
 // mayOverride reports whether an event can override an earlier opt-out.
-func mayOverride(e *consent.Event) bool {
+func mayOverride(e *event.Event) bool {
 	switch e.Kind {
-	case consent.Granted:
+	case event.Granted:
 		return !e.Undated
-	case consent.ObjectionLifted, consent.GroundsRecorded:
+	case event.ObjectionLifted, event.GroundsRecorded:
 		return true
 	default:
 		return false
@@ -231,8 +235,8 @@ func mayOverride(e *consent.Event) bool {
 // is none, or if any event since the opt-out was first recorded may have overridden it. That
 // includes events for linked ids and other permissions, which an opt-out also covers.
 func (h *History) currentOptOut(
-	p *consent.Permission, matches func(*consent.Event) bool,
-) *consent.Event {
+	p *policy.Permission, matches func(*event.Event) bool,
+) *event.Event {
 	optOut := latest(h.own, p, matches)
 	if optOut == nil {
 		return nil
@@ -242,9 +246,9 @@ func (h *History) currentOptOut(
 	// overrides since the first copy, not just the latest. The latest may have overridden a consent
 	// under an id that was linked later. Point-in-time queries then need that copy, and replacing
 	// it would delete it from the store.
-	isFirst := func(e *consent.Event) bool { return matches(e) && e.Replaces == 0 }
+	isFirst := func(e *event.Event) bool { return matches(e) && e.Replaces == 0 }
 	first := cmp.Or(latest(h.own, p, isFirst), optOut)
-	overrides := func(e consent.Event) bool {
+	overrides := func(e event.Event) bool {
 		return mayOverride(&e) && e.OccurredAt > first.OccurredAt
 	}
 	if h.anyID(overrides) {
@@ -255,7 +259,7 @@ func (h *History) currentOptOut(
 
 // stringRefusal returns the latest refusal of p recorded from a TC string, across all of the
 // person's ids, or nil.
-func (h *History) stringRefusal(p *consent.Permission) (last *consent.Event) {
+func (h *History) stringRefusal(p *policy.Permission) (last *event.Event) {
 	for _, events := range h.ids() {
 		refusal := latest(events, p, isStringRefusal)
 		if refusal == nil {
@@ -270,25 +274,25 @@ func (h *History) stringRefusal(p *consent.Permission) (last *consent.Event) {
 
 // hasSignalObjection reports whether Global Privacy Control or "do not sell" is recorded for a
 // permission under any id, and hasn't been revoked.
-func (h *History) hasSignalObjection(p *consent.Permission) bool {
+func (h *History) hasSignalObjection(p *policy.Permission) bool {
 	if h.lacksLinked {
 		return p.HonoursGPC // assume an objection among the unread events
 	}
 
-	revokesAll := func(e *consent.Event) bool {
-		return e.Kind == consent.ObjectionLifted && e.Objection == consent.ObjectionUnclear
+	revokesAll := func(e *event.Event) bool {
+		return e.Kind == event.ObjectionLifted && e.Objection == event.ObjectionUnclear
 	}
 	revokedHere := latest(h.own, p, revokesAll)
 
 	// An objection is revoked by a later revocation under either the id that objected or the id in
 	// the request.
-	return slices.ContainsFunc(h.ids(), func(events []consent.Event) bool {
+	return slices.ContainsFunc(h.ids(), func(events []event.Event) bool {
 		objection := latest(events, p, isSignalObjection)
 		if objection == nil {
 			return false
 		}
 
-		revokes := func(e *consent.Event) bool {
+		revokes := func(e *event.Event) bool {
 			return e != nil && e.OccurredAt > objection.OccurredAt
 		}
 		return !revokes(revokedHere) && !revokes(latest(events, p, revokesAll))
@@ -299,7 +303,7 @@ func (h *History) hasSignalObjection(p *consent.Permission) bool {
 func (h *History) lastErasure() (at consent.Time) {
 	for _, events := range h.ids() {
 		for i := range events {
-			if events[i].Kind == consent.Erased {
+			if events[i].Kind == event.Erased {
 				at = max(at, events[i].OccurredAt)
 			}
 		}
@@ -309,32 +313,32 @@ func (h *History) lastErasure() (at consent.Time) {
 
 // hasNonStringOptOut reports whether any of the person's ids has an opt-out of p that didn't
 // come from a TC string, and that TC strings can't override. It ignores erasures up to erasedAt.
-func (h *History) hasNonStringOptOut(p *consent.Permission, erasedAt consent.Time) bool {
-	bars := func(r consent.Record) bool { return r.BarsConsentStrings(p) }
+func (h *History) hasNonStringOptOut(p *policy.Permission, erasedAt consent.Time) bool {
+	bars := func(r rules.Record) bool { return r.BarsConsentStrings(p) }
 
 	// Fail closed if the events of linked ids couldn't be read.
 	return h.lacksLinked || slices.ContainsFunc(h.foldElsewhere(erasedAt), bars)
 }
 
 // foldElsewhere returns h.nonStringRecords[erasedAt], computing it on first use.
-func (h *History) foldElsewhere(erasedAt consent.Time) []consent.Record {
+func (h *History) foldElsewhere(erasedAt consent.Time) []rules.Record {
 	if records, found := h.nonStringRecords[erasedAt]; found {
 		return records
 	}
 
-	var records []consent.Record
-	fold := consent.FoldContext{Tenant: h.tenant.Number, Names: h.tenant.Names}
+	var records []rules.Record
+	fold := rules.FoldContext{Tenant: h.tenant.Number, Names: h.tenant.Names}
 	for _, events := range h.ids() {
-		kept := slices.DeleteFunc(slices.Clone(events), func(e consent.Event) bool {
+		kept := slices.DeleteFunc(slices.Clone(events), func(e event.Event) bool {
 			blocksOrRevokes := e.CoversPurpose()
-			isIgnored := e.Kind == consent.Erased && e.OccurredAt <= erasedAt
+			isIgnored := e.Kind == event.Erased && e.OccurredAt <= erasedAt
 			return !blocksOrRevokes || isFromString(&e) || isIgnored
 		})
-		records = append(records, consent.FoldHistory(kept, fold))
+		records = append(records, rules.FoldHistory(kept, fold))
 	}
 
 	if h.nonStringRecords == nil {
-		h.nonStringRecords = map[consent.Time][]consent.Record{}
+		h.nonStringRecords = map[consent.Time][]rules.Record{}
 	}
 	h.nonStringRecords[erasedAt] = records
 	return records
@@ -346,7 +350,7 @@ func (h *History) foldElsewhere(erasedAt consent.Time) []consent.Record {
 const sourceDateSeparator = " of "
 
 // dayAfter returns the midnight that follows the date of a refusal's TC string.
-func dayAfter(refusal *consent.Event) consent.Time {
+func dayAfter(refusal *event.Event) consent.Time {
 	_, text, _ := strings.Cut(refusal.Evidence.Source, sourceDateSeparator)
 	if date, err := time.Parse(time.DateOnly, text); err == nil {
 		return consent.TimeOf(date) + dayLength

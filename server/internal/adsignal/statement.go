@@ -19,7 +19,7 @@
 //
 // A History can't include opt-outs that arrive later, or that are stored under an alias that a
 // check will pass. Generated events are therefore flagged as coming from a consent string, so that
-// consent.Decide can resolve conflicts with such opt-outs at check time.
+// rules.Decide can resolve conflicts with such opt-outs at check time.
 package adsignal
 
 import (
@@ -32,6 +32,8 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/privacysignal"
 	"github.com/consentd/consentd/internal/protoevent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/convert"
@@ -59,7 +61,7 @@ type Statement struct {
 
 // permissionAnswer is the person's choice for one permission.
 type permissionAnswer struct {
-	permission *consent.Permission
+	permission *policy.Permission
 	inString   stringAnswer
 	objects    bool
 }
@@ -79,21 +81,21 @@ const (
 // An invalid signal is an error only if there is nothing else to record, so it never prevents
 // recording an opt-out from another signal.
 func Read(
-	r *consentv1.RecordSignalRequest, policy *consent.Policy, now consent.Time,
+	r *consentv1.RecordSignalRequest, pol *policy.Policy, now consent.Time,
 ) (*Statement, error) {
 	sent := cmp.Or(wire.SignalsOf(r.GetSignals()), new(wire.Signals))
-	policy = cmp.Or(policy, new(consent.Policy))
+	pol = cmp.Or(pol, new(policy.Policy))
 
-	s := &Statement{now: now, answers: make([]permissionAnswer, len(policy.Permissions))}
+	s := &Statement{now: now, answers: make([]permissionAnswer, len(pol.Permissions))}
 	for i := range s.answers {
-		s.answers[i].permission = &policy.Permissions[i]
+		s.answers[i].permission = &pol.Permissions[i]
 	}
 	if r.GetOccurredAt() != nil {
 		s.occurredAt = min(protoevent.Time(r.GetOccurredAt()), now)
 	}
 
-	hasString, stringProblem := s.readTCString(r, sent, policy)
-	hasOptOuts, optOutProblem := s.readOptOuts(r, sent, policy)
+	hasString, stringProblem := s.readTCString(r, sent, pol)
+	hasOptOuts, optOutProblem := s.readOptOuts(r, sent, pol)
 
 	s.answers = slices.DeleteFunc(s.answers, func(a permissionAnswer) bool {
 		return a.inString == answersNothing && !a.objects
@@ -123,7 +125,7 @@ func (s *Statement) Ignored() wire.SignalSet { return s.ignored }
 // readTCString reads the choices in the request's TC string. It reports whether a string is
 // present, and any problem that prevents recording some or all of its choices.
 func (s *Statement) readTCString(
-	r *consentv1.RecordSignalRequest, sent *wire.Signals, policy *consent.Policy,
+	r *consentv1.RecordSignalRequest, sent *wire.Signals, pol *policy.Policy,
 ) (isSent bool, problem error) {
 	field := wire.SignalTCString
 	if sent.TCString == "" {
@@ -136,12 +138,12 @@ func (s *Statement) readTCString(
 	}
 	if err != nil {
 		s.ignored |= field
-		mayDeny := func(p *consent.Permission) bool {
+		mayDeny := func(p *policy.Permission) bool {
 			mayRefuse := p.TCF != 0 || p.NeedsDeviceConsent()
 			mayObject := field == wire.SignalGPP && p.HonoursGPC // in a US section
 			return mayRefuse || mayObject
 		}
-		return true, errProvesNothing(field, err.Error()+objectionAdvice(r, field, policy, mayDeny))
+		return true, errProvesNothing(field, err.Error()+objectionAdvice(r, field, pol, mayDeny))
 	}
 
 	s.tcString = evidence
@@ -156,7 +158,7 @@ func (s *Statement) readTCString(
 	decoded := privacysignal.DecodeTC(sent)
 	isAnswered := false
 	for i := range s.answers {
-		answer, why := stringAnswerTo(&decoded, policy, s.answers[i].permission, s.now.Std())
+		answer, why := stringAnswerTo(&decoded, pol, s.answers[i].permission, s.now.Std())
 		if why != "" {
 			problem = errProvesNothing(field, why)
 		}
@@ -168,8 +170,8 @@ func (s *Statement) readTCString(
 		}
 	}
 
-	usesTCF := func(p consent.Permission) bool { return p.TCF != 0 }
-	if !slices.ContainsFunc(policy.Permissions, usesTCF) {
+	usesTCF := func(p policy.Permission) bool { return p.TCF != 0 }
+	if !slices.ContainsFunc(pol.Permissions, usesTCF) {
 		problem = rpcerror.Invalid("signals", "the tenant's policy doesn't use consent strings: "+
 			"add a tcf section with your vendor id, and set tcf on each purpose")
 	} else {
@@ -184,20 +186,20 @@ func (s *Statement) readTCString(
 // stringAnswerTo returns a TC string's answer for a permission. If the TC string is invalid for the
 // permission, problem says why.
 func stringAnswerTo(
-	decoded *privacysignal.Answers, policy *consent.Policy, p *consent.Permission, now time.Time,
+	decoded *privacysignal.Answers, pol *policy.Policy, p *policy.Permission, now time.Time,
 ) (answer stringAnswer, problem string) {
 	if p.TCF == 0 && !p.NeedsDeviceConsent() {
 		return answersNothing, ""
 	}
 
-	switch signal := decoded.Answered(policy, p, now); {
-	case signal.Kind == consent.SignalRefused:
+	switch signal := decoded.Answered(pol, p, now); {
+	case signal.Kind == rules.SignalRefused:
 		return refuses, ""
-	case signal.Kind == consent.SignalGiven:
+	case signal.Kind == rules.SignalGiven:
 		return consents, ""
-	case signal.Kind == consent.SignalInvalid && p.TCF != 0:
+	case signal.Kind == rules.SignalInvalid && p.TCF != 0:
 		return answersNothing, signal.Why
-	case p.HasBasis(consent.BasisLegitimateInterest) && decoded.AcceptsInterest(policy, p, now):
+	case p.HasBasis(consent.BasisLegitimateInterest) && decoded.AcceptsInterest(pol, p, now):
 		return acceptsInterest, ""
 	default:
 		return answersNothing, ""
@@ -227,7 +229,7 @@ func (s *Statement) checkTime(r *consentv1.RecordSignalRequest) error {
 // readOptOuts reads Global Privacy Control and the US sections of the GPP string. It reports
 // whether the request has either, and any problem that prevents recording them.
 func (s *Statement) readOptOuts(
-	r *consentv1.RecordSignalRequest, sent *wire.Signals, policy *consent.Policy,
+	r *consentv1.RecordSignalRequest, sent *wire.Signals, pol *policy.Policy,
 ) (isSent bool, problem error) {
 	decoded := privacysignal.Decode(sent)
 	hasSection, unreadable := decoded.USSection()
@@ -243,8 +245,8 @@ func (s *Statement) readOptOuts(
 		return false, nil
 	}
 
-	honoursGPC := func(p consent.Permission) bool { return p.HonoursGPC }
-	if !slices.ContainsFunc(policy.Permissions, honoursGPC) {
+	honoursGPC := func(p policy.Permission) bool { return p.HonoursGPC }
+	if !slices.ContainsFunc(pol.Permissions, honoursGPC) {
 		s.ignored |= fields
 		return true, rpcerror.Invalid("signals", "no permission in the tenant's policy treats "+
 			"Global Privacy Control or \"do not sell\" as an objection: add gpc: objection to "+
@@ -258,8 +260,8 @@ func (s *Statement) readOptOuts(
 	if unreadable != nil {
 		s.ignored |= wire.SignalGPP
 		s.withholdConsents()
-		mayDeny := func(p *consent.Permission) bool { return p.HonoursGPC }
-		advice := objectionAdvice(r, wire.SignalGPP, policy, mayDeny)
+		mayDeny := func(p *policy.Permission) bool { return p.HonoursGPC }
+		advice := objectionAdvice(r, wire.SignalGPP, pol, mayDeny)
 		return true, errProvesNothing(wire.SignalGPP, unreadable.Error()+advice)
 	}
 	return true, nil
@@ -287,12 +289,12 @@ func errProvesNothing(field wire.SignalSet, cause string) error {
 // objectionAdvice returns the end of the error for an unreadable string: the command that records
 // an opt-out from the permissions that the string may deny. It is empty if there are none.
 func objectionAdvice(
-	r *consentv1.RecordSignalRequest, field wire.SignalSet, policy *consent.Policy,
-	mayDeny func(*consent.Permission) bool,
+	r *consentv1.RecordSignalRequest, field wire.SignalSet, pol *policy.Policy,
+	mayDeny func(*policy.Permission) bool,
 ) string {
 	var names []string
-	for i := range policy.Permissions {
-		if p := &policy.Permissions[i]; mayDeny(p) {
+	for i := range pol.Permissions {
+		if p := &pol.Permissions[i]; mayDeny(p) {
 			names = append(names, p.Name)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/callers"
@@ -203,9 +204,9 @@ func areAllBlocking(events []*consentv1.Event) bool {
 
 // isBlocking reports whether events of a kind are blocking events.
 func isBlocking(kind consentv1.EventKind) bool {
-	// Check the range first: consent.EventKind is a byte, so a larger value would be truncated to a
+	// Check the range first: event.Kind is a byte, so a larger value would be truncated to a
 	// different kind.
-	return kind > 0 && kind <= math.MaxUint8 && consent.EventKind(kind).IsDenial()
+	return kind > 0 && kind <= math.MaxUint8 && event.Kind(kind).IsDenial()
 }
 
 // requestsIn returns the number of requests in a message, and whether they are checks. Each check,

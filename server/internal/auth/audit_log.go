@@ -7,8 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -36,7 +37,7 @@ type AuditLog struct {
 
 // callerReads tracks one caller's reads during a readPeriod.
 type callerReads struct {
-	logged        map[consent.Pseudonym]struct{}
+	logged        map[event.Pseudonym]struct{}
 	unloggedReads int         // reads not logged individually
 	end           *time.Timer // fires at the end of the period
 	// ended is set if the readPeriod is over, but logging unloggedReads has failed so far.
@@ -58,7 +59,7 @@ func (l *AuditLog) Operation(ctx context.Context, method string, request, respon
 		return
 	}
 
-	attributes := []any{"method", method, "caller", consent.CallerOf(ctx)}
+	attributes := []any{"method", method, "caller", backend.CallerOf(ctx)}
 	if member, ok := request.(interface{ GetId() string }); ok && member.GetId() != "" {
 		attributes = append(attributes, "replica", member.GetId())
 	}
@@ -81,7 +82,7 @@ func (l *AuditLog) Operation(ctx context.Context, method string, request, respon
 
 // Read logs a read, unless it was already logged in this period. If Read fails, the record must not
 // be read.
-func (l *AuditLog) Read(caller, tenant string, subject consent.Pseudonym) error {
+func (l *AuditLog) Read(caller, tenant string, subject event.Pseudonym) error {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
 
@@ -118,7 +119,7 @@ func (l *AuditLog) periodOf(caller string) (*callerReads, error) {
 		}
 	}
 
-	reads := &callerReads{logged: map[consent.Pseudonym]struct{}{}}
+	reads := &callerReads{logged: map[event.Pseudonym]struct{}{}}
 	reads.end = time.AfterFunc(readPeriod, func() {
 		l.mutex.Lock()
 		defer l.mutex.Unlock()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/logtest"
 )
 
@@ -34,7 +35,7 @@ func TestFurtherReadsAreLoggedLater(t *testing.T) {
 		log, full := new(logtest.Recorder), new(atomic.Bool)
 		l := NewAuditLog(slog.New(fullLog{log.Logger().Handler(), full}))
 		read := func(person int) error {
-			return l.Read("mara", "shop", consent.Pseudonym{uint64(person)})
+			return l.Read("mara", "shop", event.Pseudonym{uint64(person)})
 		}
 		for i := range maxLoggedPeople + 5 {
 			if err := read(i); err != nil {
@@ -70,12 +71,12 @@ func TestReadLogIsBounded(t *testing.T) {
 		const people = maxLoggedPeople + 7
 		for range 2 {
 			for i := range uint64(people) {
-				if err := l.Read("mara", "shop", consent.Pseudonym{i}); err != nil {
+				if err := l.Read("mara", "shop", event.Pseudonym{i}); err != nil {
 					t.Fatal(err)
 				}
 			}
 		}
-		l.Read("ben", "shop", consent.Pseudonym{people})
+		l.Read("ben", "shop", event.Pseudonym{people})
 		count := func(text string) int { return strings.Count(log.String(), text) }
 		if got := count("read a person's record"); got != maxLoggedPeople+1 {
 			t.Errorf("got %d audit lines, want %d for mara plus 1 for ben", got, maxLoggedPeople)
@@ -84,7 +85,7 @@ func TestReadLogIsBounded(t *testing.T) {
 		if count("further people") != 1 || count("reads=14") != 1 {
 			t.Errorf("want one summary line with reads=14, got log:\n%s", log)
 		}
-		l.Read("mara", "shop", consent.Pseudonym{people})
+		l.Read("mara", "shop", event.Pseudonym{people})
 		if got := count("read a person's record"); got != maxLoggedPeople+2 {
 			t.Errorf("got %d audit lines after a read in the next period, want %d",
 				got, maxLoggedPeople+2)

@@ -22,7 +22,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/logs"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
@@ -232,7 +232,7 @@ func (c *Call) Context(ctx context.Context) context.Context {
 
 	access := methodAccess[c.method]
 	if needsName := access.writes || access.logged || access.person; needsName {
-		return consent.WithCaller(ctx, c.caller.Name)
+		return backend.WithCaller(ctx, c.caller.Name)
 	}
 	return ctx
 }

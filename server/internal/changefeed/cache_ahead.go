@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 )
 
 // A near cache may resume from a position that this replica hasn't reached. Usually the replica
@@ -29,12 +30,12 @@ type resumption struct {
 }
 
 // isAheadOf reports whether a view lacks entries that the near cache had seen.
-func (r resumption) isAheadOf(view *consent.View) bool {
+func (r resumption) isAheadOf(view *backend.View) bool {
 	return view.Revision.Epoch == r.from.Epoch && view.Revision.Index < r.from.Index
 }
 
 // precedesProof reports whether a view's freshness proof began after the stream opened.
-func (r resumption) precedesProof(view *consent.View) bool { return view.FreshAsOf.After(r.at) }
+func (r resumption) precedesProof(view *backend.View) bool { return view.FreshAsOf.After(r.at) }
 
 // mayBeCacheAhead reports whether this replica is behind the near cache, and needs a new freshness
 // proof to find out why.
@@ -64,7 +65,7 @@ func (r *reader) tryProof() {
 // noteCacheAhead reports whether this view or an earlier one has shown that the cluster lost writes
 // which the near cache has seen. That holds until the stream is reset to another epoch, however far
 // the log grows.
-func (r *reader) noteCacheAhead(view *consent.View) bool {
+func (r *reader) noteCacheAhead(view *backend.View) bool {
 	if r.resumed.isAheadOf(view) && r.resumed.precedesProof(view) {
 		r.isCacheAhead = true
 	}

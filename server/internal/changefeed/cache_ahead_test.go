@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/tasks"
@@ -32,21 +33,21 @@ func (r *provingReplica) head() consent.Revision {
 func (r *provingReplica) LostWrites() error { return r.loss }
 
 func (r *provingReplica) Changes(
-	after consent.Revision, _ int, _ []consent.ChangedSubject,
-) (consent.Changes, error) {
+	after consent.Revision, _ int, _ []backend.ChangedSubject,
+) (backend.Changes, error) {
 	head := r.head()
 	if after.Epoch != 0 && after.Epoch != head.Epoch {
-		return consent.Changes{}, consent.ErrEpoch
+		return backend.Changes{}, consent.ErrEpoch
 	}
 	head.Index = max(head.Index, after.Index)
-	return consent.Changes{To: head}, nil
+	return backend.Changes{To: head}, nil
 }
 
-func (r *provingReplica) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
+func (r *provingReplica) View(ctx context.Context, c consent.Consistency) (backend.View, error) {
 	if c.Full {
 		if !r.hasQuorum {
 			<-ctx.Done()
-			return consent.View{}, consent.ErrStale
+			return backend.View{}, consent.ErrStale
 		}
 
 		time.Sleep(time.Millisecond) // virtual time
@@ -55,8 +56,8 @@ func (r *provingReplica) View(ctx context.Context, c consent.Consistency) (conse
 			r.advance()
 		}
 	}
-	head := &consent.Head{Revision: r.head()}
-	return consent.View{Head: head, FreshAsOf: r.provenAt, Bound: testBound}, nil
+	head := &backend.Head{Revision: r.head()}
+	return backend.View{Head: head, FreshAsOf: r.provenAt, Bound: testBound}, nil
 }
 
 // resumeAt opens a stream for a near cache at a position, and returns a function that pings.

@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/fanout"
 	"github.com/consentd/consentd/server/internal/tasks"
@@ -58,9 +60,9 @@ func (r *fakeReplica) revision() consent.Revision {
 }
 
 func (r *fakeReplica) Changes(
-	consent.Revision, int, []consent.ChangedSubject,
-) (consent.Changes, error) {
-	return consent.Changes{To: r.revision()}, nil
+	consent.Revision, int, []backend.ChangedSubject,
+) (backend.Changes, error) {
+	return backend.Changes{To: r.revision()}, nil
 }
 
 func (r *fakeReplica) Beyond(index uint64) (reached <-chan struct{}, leave func()) {
@@ -78,9 +80,9 @@ func (r *fakeReplica) Beyond(index uint64) (reached <-chan struct{}, leave func(
 
 func (*fakeReplica) ClusterBound() time.Duration { return testBound }
 
-func (r *fakeReplica) View(context.Context, consent.Consistency) (consent.View, error) {
-	head := &consent.Head{Revision: r.revision()}
-	return consent.View{Head: head, FreshAsOf: time.Now(), Bound: testBound}, nil
+func (r *fakeReplica) View(context.Context, consent.Consistency) (backend.View, error) {
+	head := &backend.Head{Revision: r.revision()}
+	return backend.View{Head: head, FreshAsOf: time.Now(), Bound: testBound}, nil
 }
 
 func newService(replica *fakeReplica) *Service {
@@ -254,11 +256,11 @@ func TestBytesPerChange(t *testing.T) {
 	r.numbersAt = r.position.Index
 	const entries = 100
 	for i := range entries {
-		changes := consent.Changes{To: r.position}
+		changes := backend.Changes{To: r.position}
 		changes.To.Index++
 		for n := range entry {
-			changes.Subjects = append(changes.Subjects, consent.ChangedSubject{
-				Tenant: 1, Bucket: uint32((i*entry+n)*7919*131) % consent.Buckets,
+			changes.Subjects = append(changes.Subjects, backend.ChangedSubject{
+				Tenant: 1, Bucket: uint32((i*entry+n)*7919*131) % event.Buckets,
 			})
 		}
 		if err := r.sendChanges(&changes); err != nil {

@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/protoevent"
+	"github.com/consentd/consentd/internal/rules/version"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/fanout"
 	"github.com/consentd/consentd/server/internal/readview"
@@ -41,7 +43,7 @@ type reader struct {
 	stream  watchStream
 	ctx     context.Context
 	tenants map[string]bool // the tenants that the near cache follows; nil for all
-	rules   consent.Rules   // newest rules version that the near cache supports
+	rules   version.Rules   // newest rules version that the near cache supports
 	resumed resumption
 
 	// mu serializes sends, and protects the following fields.
@@ -52,7 +54,7 @@ type reader struct {
 	caughtUp      bool                     // the initial catch-up is complete
 	isCacheAhead  bool                     // see noteCacheAhead
 	sequence      uint64                   // sequence number of the last message sent
-	subjectBuf    []consent.ChangedSubject // scratch buffer
+	subjectBuf    []backend.ChangedSubject // scratch buffer
 	bucketBuf     []uint32                 // scratch buffer
 
 	// follower decides when changes are sent. Only sendLoop uses it.
@@ -70,7 +72,7 @@ type reader struct {
 type ping struct {
 	id         uint64
 	receivedAt time.Time
-	view       *consent.View // nil until it is loaded
+	view       *backend.View // nil until it is loaded
 	err        error         // error from loading the view
 }
 
@@ -127,8 +129,8 @@ func (r *reader) queuePing(request *consentv1.WatchPing) error {
 }
 
 // provenView returns a view whose freshness proof began after the call.
-func (r *reader) provenView(ctx context.Context) (*consent.View, error) {
-	var view consent.View
+func (r *reader) provenView(ctx context.Context) (*backend.View, error) {
+	var view backend.View
 	err := r.service.tasks.Try(ctx, func() (err error) {
 		view, err = r.service.state.View(ctx, consent.Consistency{Full: true})
 		return err
@@ -289,12 +291,12 @@ func (r *reader) sendPong(p ping) error {
 
 // sendProvenChanges sends the changes that a view's proof of freshness covers. They must arrive
 // before the pong, or the near cache would consider itself fresh while missing an opt-out.
-func (r *reader) sendProvenChanges(view *consent.View) error {
+func (r *reader) sendProvenChanges(view *backend.View) error {
 	return r.sendUpTo(view.Revision)
 }
 
 // setProof copies a view's staleness bounds, age and cluster time into the pong.
-func (r *reader) setProof(pong *consentv1.WatchPong, view *consent.View, pingedAt time.Time) {
+func (r *reader) setProof(pong *consentv1.WatchPong, view *backend.View, pingedAt time.Time) {
 	// The staleness bound can change at runtime, so send the one that applies to this view.
 	if view.MaxStaleness > 0 {
 		pong.Bound = durationpb.New(view.MaxStaleness)
@@ -314,7 +316,7 @@ func (r *reader) setProof(pong *consentv1.WatchPong, view *consent.View, pingedA
 }
 
 // setAge stores the view's age in the pong.
-func (r *reader) setAge(pong *consentv1.WatchPong, view *consent.View, age time.Duration) {
+func (r *reader) setAge(pong *consentv1.WatchPong, view *backend.View, age time.Duration) {
 	// If the cluster has lost acknowledged writes, leave pong.Age unset, and send the age along
 	// with the error. Older near caches ignore that field, so they don't treat the pong as proof of
 	// freshness.

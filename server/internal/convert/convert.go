@@ -17,6 +17,10 @@ import (
 	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -33,7 +37,7 @@ func TenantName(name string) (string, error) {
 
 	// Don't return ValidName's error: it quotes the name, which may be a person's id sent in the
 	// wrong field.
-	if consent.ValidName(name) != nil {
+	if event.ValidName(name) != nil {
 		return "", rpcerror.Invalid("tenant",
 			"invalid name: use 1 to 64 characters of a to z, 0 to 9, _ - and .")
 	}
@@ -54,15 +58,15 @@ func Consistency(c *consentv1.Consistency) (consent.Consistency, error) {
 }
 
 // Question returns the evaluator's options from the fields of a request.
-func Question(t consentv1.SubjectType, similarGoods bool) (consent.Question, error) {
+func Question(t consentv1.SubjectType, similarGoods bool) (rules.Question, error) {
 	switch t {
 	case consentv1.SubjectType_SUBJECT_TYPE_UNSPECIFIED,
 		consentv1.SubjectType_SUBJECT_TYPE_CONSUMER:
-		return consent.Question{SubjectType: consent.Consumer, SimilarGoods: similarGoods}, nil
+		return rules.Question{SubjectType: consent.Consumer, SimilarGoods: similarGoods}, nil
 	case consentv1.SubjectType_SUBJECT_TYPE_BUSINESS:
-		return consent.Question{SubjectType: consent.Business, SimilarGoods: similarGoods}, nil
+		return rules.Question{SubjectType: consent.Business, SimilarGoods: similarGoods}, nil
 	default:
-		return consent.Question{}, rpcerror.Invalid("subject_type",
+		return rules.Question{}, rpcerror.Invalid("subject_type",
 			"unknown subject type %d: use a SubjectType value, or omit it", t)
 	}
 }
@@ -90,10 +94,10 @@ func Obligations(set consent.Obligations) []consentv1.Obligation { return obliga
 
 // Subject validates a subject id and normalizes it for the tenant. Downstream code uses only the
 // normalized form.
-func Subject(id string, t *consent.Tenant) (string, error) {
-	normalized, usable := consent.NormalizeSubject(id, t.KeepsCase())
+func Subject(id string, t *policy.Tenant) (string, error) {
+	normalized, usable := subjectid.Normalize(id, t.KeepsCase())
 	if !usable {
-		return "", rpcerror.Invalid("subject", "it %s", consent.UnusableID)
+		return "", rpcerror.Invalid("subject", "it %s", subjectid.Unusable)
 	}
 	return normalized, nil
 }

@@ -12,6 +12,9 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/blocking"
 	"github.com/consentd/consentd/internal/protoevent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/google/go-cmp/cmp"
@@ -59,9 +62,9 @@ func TestEnumsMatchContract(t *testing.T) {
 		{consentv1.Reason(0),
 			func(n int) string { return enumName(consent.Reason(n).String(), "UNSPECIFIED", n) }},
 		{consentv1.Remedy(0),
-			func(n int) string { return enumName(consent.Remedy(n).String(), "UNSPECIFIED", n) }},
+			func(n int) string { return enumName(rules.Remedy(n).String(), "UNSPECIFIED", n) }},
 		{consentv1.EventKind(0),
-			func(n int) string { return enumName(consent.EventKind(n).String(), "unknown", n) }},
+			func(n int) string { return enumName(event.Kind(n).String(), "unknown", n) }},
 		{consentv1.Basis(0), func(n int) string {
 			if name := consent.Basis(n).String(); name != "unknown" && n > 0 {
 				return strings.ToUpper(name)
@@ -81,31 +84,31 @@ func TestEnumsMatchContract(t *testing.T) {
 			}),
 		},
 		{consentv1.Effect(0), named(map[int]string{
-			int(consent.Applied): "APPLIED", int(consent.Unchanged): "UNCHANGED",
-			int(consent.Superseded): "SUPERSEDED", int(consent.Uncovered): "UNCOVERED",
+			int(event.Applied): "APPLIED", int(event.Unchanged): "UNCHANGED",
+			int(event.Superseded): "SUPERSEDED", int(event.Uncovered): "UNCOVERED",
 		})},
 		{consentv1.ObjectionKind(0), named(map[int]string{
-			int(consent.ObjectionMarketing):  "MARKETING",
-			int(consent.ObjectionProcessing): "PROCESSING",
-			int(consent.ObjectionProfiling):  "PROFILING",
+			int(event.ObjectionMarketing):  "MARKETING",
+			int(event.ObjectionProcessing): "PROCESSING",
+			int(event.ObjectionProfiling):  "PROFILING",
 		})},
 		{consentv1.Relationship(0), named(map[int]string{
-			int(consent.RelationshipNone): "NONE", int(consent.RelationshipCustomer): "CUSTOMER",
-			int(consent.RelationshipFormerCustomer): "FORMER_CUSTOMER",
+			int(event.RelationshipNone): "NONE", int(event.RelationshipCustomer): "CUSTOMER",
+			int(event.RelationshipFormerCustomer): "FORMER_CUSTOMER",
 		})},
 		{consentv1.PermissionState(0), named(map[int]string{
-			int(consent.StateRequested): "REQUESTED", int(consent.StateGiven): "GIVEN",
-			int(consent.StateRefused):   "REFUSED",
-			int(consent.StateWithdrawn): "WITHDRAWN", int(consent.StateInvalidated): "INVALIDATED",
+			int(rules.StateRequested): "REQUESTED", int(rules.StateGiven): "GIVEN",
+			int(rules.StateRefused):   "REFUSED",
+			int(rules.StateWithdrawn): "WITHDRAWN", int(rules.StateInvalidated): "INVALIDATED",
 		})},
 		{consentv1.Method(0), named(map[int]string{
-			int(consent.MethodWebForm): "WEB_FORM", int(consent.MethodApp): "APP",
-			int(consent.MethodEmail): "EMAIL",
-			int(consent.MethodSMS):   "SMS", int(consent.MethodPhone): "PHONE",
-			int(consent.MethodPaper):    "PAPER",
-			int(consent.MethodInPerson): "IN_PERSON", int(consent.MethodBanner): "BANNER",
-			int(consent.MethodPreTicked): "PRE_TICKED",
-			int(consent.MethodImplied):   "IMPLIED", int(consent.MethodBoughtList): "BOUGHT_LIST",
+			int(event.MethodWebForm): "WEB_FORM", int(event.MethodApp): "APP",
+			int(event.MethodEmail): "EMAIL",
+			int(event.MethodSMS):   "SMS", int(event.MethodPhone): "PHONE",
+			int(event.MethodPaper):    "PAPER",
+			int(event.MethodInPerson): "IN_PERSON", int(event.MethodBanner): "BANNER",
+			int(event.MethodPreTicked): "PRE_TICKED",
+			int(event.MethodImplied):   "IMPLIED", int(event.MethodBoughtList): "BOUGHT_LIST",
 		})},
 	}
 	for _, tt := range tests {
@@ -152,12 +155,12 @@ func bit(o consent.Obligations) int {
 // Method enum.
 func TestMethodsMatchContract(t *testing.T) {
 	for n := range 256 {
-		e := consent.Event{
-			Kind: consent.Granted, Scope: consent.Scope{Permissions: []string{"a"}},
-			Evidence: consent.Evidence{Method: consent.Method(n)},
+		e := event.Event{
+			Kind: event.Granted, Scope: event.Scope{Permissions: []string{"a"}},
+			Evidence: event.Evidence{Method: event.Method(n)},
 		}
 		_, inContract := consentv1.Method_name[int32(n)]
-		if err := consent.ValidateEvent(e); (err == nil) != inContract {
+		if err := event.Validate(e); (err == nil) != inContract {
 			t.Errorf("ValidateEvent(method %d) = %v, want error: %t", n, err, !inContract)
 		}
 	}
@@ -198,11 +201,11 @@ func TestEventRoundTrip(t *testing.T) {
 	forgotten := attributes(&consentv1.Attributes{BirthDate: new("none"), Country: new("none")})
 	forgotten.Subject = ""
 	for _, want := range []*consentv1.Event{want, facts, objected, proof, forgotten} {
-		event, err := Event(want)
+		ev, err := Event(want)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(want, protoevent.Message(&event), protocmp.Transform()); diff != "" {
+		if diff := cmp.Diff(want, protoevent.Message(&ev), protocmp.Transform()); diff != "" {
 			t.Errorf("event round trip mismatch (-want +got):\n%s", diff)
 		}
 	}
@@ -269,7 +272,7 @@ func TestInvalidNameGetsValidExample(t *testing.T) {
 }
 
 func TestTimes(t *testing.T) {
-	for _, at := range []consent.Time{1, 999, 1000, 1_700_000_000_123, consent.MaxTime, -1, -1001} {
+	for _, at := range []consent.Time{1, 999, 1000, 1_700_000_000_123, event.MaxTime, -1, -1001} {
 		if got := consent.TimeOf(protoevent.Timestamp(at).AsTime()); got != at ||
 			protoevent.Timestamp(at).CheckValid() != nil {
 			t.Errorf("Timestamp(%d) round trip = %d, want a valid timestamp with the same value",
@@ -301,7 +304,7 @@ func TestImplausibleTimes(t *testing.T) {
 	} {
 		e := attributes(&consentv1.Attributes{Country: new("DE")})
 		e.OccurredAt = protoevent.Timestamp(tt.at)
-		got, err := subjectEvent(e, &consent.Tenant{}, now)
+		got, err := subjectEvent(e, &policy.Tenant{}, now)
 		if err != nil || got.Event.Undated != tt.undated ||
 			(got.Event.OccurredAt == 0) != tt.undated {
 			t.Errorf("subjectEvent(%s) = time %d, undated %t, error %v, want undated %t",
@@ -412,7 +415,7 @@ func TestLinkedIDs(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			e := &consentv1.Event{Subject: anna, Kind: tt.kind, Linked: tt.ids}
-			events, err := SubjectEvents([]*consentv1.Event{e}, nil, consent.MaxTime)
+			events, err := SubjectEvents([]*consentv1.Event{e}, nil, event.MaxTime)
 			if tt.field != "" {
 				wantViolation(t, err, "events[0]."+tt.field)
 				return
@@ -430,10 +433,10 @@ func TestPlaceholderIDCannotBeLinked(t *testing.T) {
 	e := &consentv1.Event{
 		Subject: "0", Kind: consentv1.EventKind_EVENT_KIND_LINKED, Linked: []string{"customer-50"},
 	}
-	_, err := SubjectEvents([]*consentv1.Event{e}, nil, consent.MaxTime)
+	_, err := SubjectEvents([]*consentv1.Event{e}, nil, event.MaxTime)
 	wantViolation(t, err, "events[0].subject")
 	e.Kind, e.Linked = consentv1.EventKind_EVENT_KIND_UNLINKED, nil
-	if _, err := SubjectEvents([]*consentv1.Event{e}, nil, consent.MaxTime); err != nil {
+	if _, err := SubjectEvents([]*consentv1.Event{e}, nil, event.MaxTime); err != nil {
 		t.Error(err)
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/protoevent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -17,14 +19,14 @@ import (
 
 // SubjectEvents validates events and normalizes their subjects. Its error lists all violations.
 func SubjectEvents(
-	list []*consentv1.Event, t *consent.Tenant, now consent.Time,
-) ([]consent.SubjectEvent, error) {
-	events := make([]consent.SubjectEvent, 0, len(list))
+	list []*consentv1.Event, t *policy.Tenant, now consent.Time,
+) ([]event.SubjectEvent, error) {
+	events := make([]event.SubjectEvent, 0, len(list))
 	var bad rpcerror.InvalidError
 	for i, sent := range list {
-		event, err := subjectEvent(sent, t, now)
+		ev, err := subjectEvent(sent, t, now)
 		if err == nil {
-			events = append(events, event)
+			events = append(events, ev)
 			continue
 		}
 		if isViolation := bad.Add(fmt.Sprintf("events[%d]", i), err); !isViolation {
@@ -40,43 +42,43 @@ func SubjectEvents(
 
 // subjectEvent validates an event and normalizes its subject.
 func subjectEvent(
-	sent *consentv1.Event, t *consent.Tenant, now consent.Time,
-) (consent.SubjectEvent, error) {
-	event, err := Event(sent)
+	sent *consentv1.Event, t *policy.Tenant, now consent.Time,
+) (event.SubjectEvent, error) {
+	ev, err := Event(sent)
 	if err != nil {
-		return consent.SubjectEvent{}, err
+		return event.SubjectEvent{}, err
 	}
 
 	// A timestamp far in the future comes from a wrong clock, so the event's real time is unknown.
 	// If the event can allow something, backdate it to 1970, so that it overrides no opt-out.
-	if event.OccurredAt > now+ClockSkew && event.MayAllow() {
-		event.OccurredAt = 1
-		event = event.WithPlausibleTime()
+	if ev.OccurredAt > now+ClockSkew && ev.MayAllow() {
+		ev.OccurredAt = 1
+		ev = ev.WithPlausibleTime()
 	}
 
 	// Validate again with the clamped timestamp. Otherwise an event without a timestamp could carry
 	// an expired consent or a future birth date.
-	if !event.IsDenial() {
-		if err := consent.ValidateEvent(event.Clamped(now)); err != nil {
-			return consent.SubjectEvent{}, err
+	if !ev.IsDenial() {
+		if err := event.Validate(ev.Clamped(now)); err != nil {
+			return event.SubjectEvent{}, err
 		}
 	}
 
 	subject, err := Subject(sent.GetSubject(), t)
 	if err != nil {
-		return consent.SubjectEvent{}, err
+		return event.SubjectEvent{}, err
 	}
 	linked, err := linkedIDs(sent, subject, t)
 	if err != nil {
-		return consent.SubjectEvent{}, err
+		return event.SubjectEvent{}, err
 	}
 
-	err = FitPolicy(&event, t)
-	return consent.SubjectEvent{Subject: subject, Event: event, Linked: linked}, err
+	err = FitPolicy(&ev, t)
+	return event.SubjectEvent{Subject: subject, Event: ev, Linked: linked}, err
 }
 
 // linkedIDs returns the normalized ids that an event links with its subject.
-func linkedIDs(e *consentv1.Event, subject string, t *consent.Tenant) ([]string, error) {
+func linkedIDs(e *consentv1.Event, subject string, t *policy.Tenant) ([]string, error) {
 	n := len(e.GetLinked())
 	isLink := e.GetKind() == consentv1.EventKind_EVENT_KIND_LINKED
 	switch {
@@ -96,9 +98,9 @@ func linkedIDs(e *consentv1.Event, subject string, t *consent.Tenant) ([]string,
 	ids := make([]string, n)
 	for i, id := range e.GetLinked() {
 		field := fmt.Sprintf("linked[%d]", i)
-		normalized, usable := consent.NormalizeSubject(id, t.KeepsCase())
+		normalized, usable := subjectid.Normalize(id, t.KeepsCase())
 		if !usable {
-			return nil, rpcerror.Invalid(field, "it %s", consent.UnusableID)
+			return nil, rpcerror.Invalid(field, "it %s", subjectid.Unusable)
 		}
 		if normalized == subject {
 			return nil, rpcerror.Invalid(field,
@@ -127,7 +129,7 @@ func checkLinkable(field, id string) error {
 // FitPolicy validates an event's permissions against the tenant's policy. It rejects a consent or a
 // related event for an undeclared permission, which is probably misspelled. It also removes the
 // permissions that a double opt-in confirmation can't apply to: see keepConfirmed.
-func FitPolicy(e *consent.Event, t *consent.Tenant) error {
+func FitPolicy(e *event.Event, t *policy.Tenant) error {
 	if !needsDeclaredPermissions(e) {
 		return nil
 	}
@@ -140,7 +142,7 @@ func FitPolicy(e *consent.Event, t *consent.Tenant) error {
 			return rpcerror.UnknownPermission(t, name)
 		}
 	}
-	if e.Kind == consent.Confirmed {
+	if e.Kind == event.Confirmed {
 		return keepConfirmed(e, t.Policy)
 	}
 	return nil
@@ -148,7 +150,7 @@ func FitPolicy(e *consent.Event, t *consent.Tenant) error {
 
 // RequirePolicy returns consent.ErrUnknownTenant if t is nil or has no policy. Such a tenant
 // accepts only blocking events.
-func RequirePolicy(t *consent.Tenant) error {
+func RequirePolicy(t *policy.Tenant) error {
 	switch {
 	case t == nil:
 		return consent.ErrUnknownTenant
@@ -161,9 +163,9 @@ func RequirePolicy(t *consent.Tenant) error {
 
 // needsDeclaredPermissions reports whether e's permissions must be declared in the policy. Blocking
 // events are exempt, including consents obtained by an invalid method.
-func needsDeclaredPermissions(e *consent.Event) bool {
+func needsDeclaredPermissions(e *event.Event) bool {
 	switch e.Kind {
-	case consent.Granted, consent.Requested, consent.Confirmed, consent.EvidenceAdded, consent.Used:
+	case event.Granted, event.Requested, event.Confirmed, event.EvidenceAdded, event.Used:
 		return !e.IsDenial()
 	default:
 		return false
@@ -173,22 +175,22 @@ func needsDeclaredPermissions(e *consent.Event) bool {
 // keepConfirmed restricts a confirmation to the permissions whose address its method can confirm:
 // an email link doesn't confirm a phone number. Other permissions aren't an error, because clients
 // of the first release confirm email and phone in one event.
-func keepConfirmed(e *consent.Event, policy *consent.Policy) error {
+func keepConfirmed(e *event.Event, pol *policy.Policy) error {
 	var confirmed []string // a new slice, because the event's slice belongs to the request
 	for _, name := range e.Scope.Permissions {
-		if e.Evidence.Method.Confirms(policy.Permission(name).Kind) {
+		if e.Evidence.Method.Confirms(pol.Permission(name).Kind) {
 			confirmed = append(confirmed, name)
 		}
 	}
 
 	// Reject a confirmation that applies to none of its permissions, unless the method is unset.
 	// Clients of the first release don't send one.
-	if len(confirmed) == 0 && e.Evidence.Method != consent.MethodUnknown {
+	if len(confirmed) == 0 && e.Evidence.Method != event.MethodUnknown {
 		name := e.Scope.Permissions[0]
 		method := strings.TrimPrefix(consentv1.Method(e.Evidence.Method).String(), "METHOD_")
 		return rpcerror.Invalid("evidence.method",
 			"method %s isn't a valid double opt-in for %s: confirm it %s, or correct the method",
-			strings.ToLower(method), name, howToConfirm(policy.Permission(name).Kind))
+			strings.ToLower(method), name, howToConfirm(pol.Permission(name).Kind))
 	}
 
 	e.Scope.Permissions = confirmed
@@ -196,15 +198,15 @@ func keepConfirmed(e *consent.Event, policy *consent.Policy) error {
 }
 
 // howToConfirm describes how a subject confirms an address for a kind of channel.
-func howToConfirm(k consent.Kind) string {
+func howToConfirm(k event.ChannelKind) string {
 	switch k {
-	case consent.KindEmail:
+	case event.KindEmail:
 		return "by a link in an e-mail to that address"
-	case consent.KindSMS, consent.KindMessenger, consent.KindAutocall, consent.KindPhone:
+	case event.KindSMS, event.KindMessenger, event.KindAutocall, event.KindPhone:
 		return "by a text message or a call to that number"
-	case consent.KindFax:
+	case event.KindFax:
 		return "by a call to that number"
-	case consent.KindPost:
+	case event.KindPost:
 		return "on paper or in person"
 	default:
 		return "by a method that can give consent"
@@ -212,23 +214,23 @@ func howToConfirm(k consent.Kind) string {
 }
 
 // Event converts and validates an event, except for its subject. An error is an
-// *rpcerror.InvalidError or a *consent.EventError, with the field relative to the event.
-func Event(sent *consentv1.Event) (consent.Event, error) {
+// *rpcerror.InvalidError or a *event.EventError, with the field relative to the event.
+func Event(sent *consentv1.Event) (event.Event, error) {
 	if sent == nil {
-		return consent.Event{}, rpcerror.Invalid("event", "missing")
+		return event.Event{}, rpcerror.Invalid("event", "missing")
 	}
 	if err := checkEnumRanges(sent); err != nil {
-		return consent.Event{}, err
+		return event.Event{}, err
 	}
 	if err := checkAttributes(sent.GetAttributes()); err != nil {
-		return consent.Event{}, err
+		return event.Event{}, err
 	}
 
-	event := protoevent.Event(sent)
+	ev := protoevent.Event(sent)
 	if r := sent.GetRetraction(); r != nil {
 		// The ID is a placeholder that passes the validation. The handler looks up the real ID.
-		event.Retraction = consent.Retraction{
-			Of:     consent.EventID{1},
+		ev.Retraction = event.Retraction{
+			Of:     event.ID{1},
 			Reason: r.GetReason(),
 			Author: r.GetAuthor(),
 		}
@@ -236,28 +238,28 @@ func Event(sent *consentv1.Event) (consent.Event, error) {
 
 	// Pass nil if the request has no scope, because SetScope treats that differently from an empty
 	// scope.
-	var scope *consent.Scope
+	var scope *event.Scope
 	if sent.GetScope() != nil {
-		scope = new(event.Scope)
+		scope = new(ev.Scope)
 	}
-	if err := event.SetScope(scope, sent.GetScope().GetEverything()); err != nil {
-		return consent.Event{}, err
+	if err := ev.SetScope(scope, sent.GetScope().GetEverything()); err != nil {
+		return event.Event{}, err
 	}
 
 	// Stamped marks an event as a possible replay. Callers aren't allowed to set it on blocking
 	// events, so clear it.
-	event.Stamped = event.Stamped && !event.IsDenial()
-	event.Dormant = nil // set by the store
-	event = event.WithPlausibleTime()
+	ev.Stamped = ev.Stamped && !ev.IsDenial()
+	ev.Dormant = nil // set by the store
+	ev = ev.WithPlausibleTime()
 
-	if err := checkNames(&event.Scope); err != nil {
-		return event, err
+	if err := checkNames(&ev.Scope); err != nil {
+		return ev, err
 	}
-	return event, consent.ValidateEvent(event)
+	return ev, event.Validate(ev)
 }
 
 // checkEnumRanges rejects enum values that don't fit in a byte, because the conversion could
-// truncate them to a valid value. consent.ValidateEvent rejects other unknown values.
+// truncate them to a valid value. event.Validate rejects other unknown values.
 func checkEnumRanges(e *consentv1.Event) error {
 	enums := [...]struct {
 		field, name string
@@ -278,18 +280,18 @@ func checkEnumRanges(e *consentv1.Event) error {
 	return nil
 }
 
-// checkNames rejects invalid scope names without quoting them, unlike consent.ValidateEvent. An
+// checkNames rejects invalid scope names without quoting them, unlike event.Validate. An
 // invalid name may be a subject's id in the wrong field.
-func checkNames(s *consent.Scope) error {
+func checkNames(s *event.Scope) error {
 	lists := [...]struct {
 		field    string
 		names    []string
 		validate func(string) error
 		example  string
 	}{
-		{"scope.permissions", s.Permissions, consent.ValidPermission, "newsletter/email"},
-		{"scope.purposes", s.Purposes, consent.ValidName, "newsletter"},
-		{"scope.channels", s.Channels, consent.ValidName, "email"},
+		{"scope.permissions", s.Permissions, event.ValidPermission, "newsletter/email"},
+		{"scope.purposes", s.Purposes, event.ValidName, "newsletter"},
+		{"scope.channels", s.Channels, event.ValidName, "email"},
 	}
 
 	for _, list := range lists {
@@ -335,7 +337,7 @@ func checkAttributeDate(field string, text *string) error {
 }
 
 // Effects converts the effects of written events to the API's enum.
-func Effects(effects []consent.Effect) []consentv1.Effect {
+func Effects(effects []event.Effect) []consentv1.Effect {
 	list := make([]consentv1.Effect, len(effects))
 	for i, e := range effects {
 		list[i] = consentv1.Effect(e)

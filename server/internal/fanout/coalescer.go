@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/ctxsleep"
 )
 
@@ -35,12 +36,12 @@ type coalescer struct {
 	// These fields are owned by the coalescer's goroutine.
 	position consent.Revision         // read position in the log
 	subjects int                      // subjects changed since the last round started
-	buf      []consent.ChangedSubject // scratch buffer
+	buf      []backend.ChangedSubject // scratch buffer
 }
 
 func startCoalescer(g *Group) *coalescer {
 	ctx, cancel := context.WithCancel(context.Background())
-	c := &coalescer{group: g, cancel: cancel, buf: make([]consent.ChangedSubject, 0, MaxBatch)}
+	c := &coalescer{group: g, cancel: cancel, buf: make([]backend.ChangedSubject, 0, MaxBatch)}
 	c.current.Store(&round{next: make(chan struct{})})
 	c.running.Go(func() { c.run(ctx) })
 	return c

@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 )
 
 const (
@@ -47,8 +48,8 @@ const (
 // Log is a replica's change log. server.Watching describes the methods.
 type Log interface {
 	Changes(
-		after consent.Revision, most int, space []consent.ChangedSubject,
-	) (consent.Changes, error)
+		after consent.Revision, most int, space []backend.ChangedSubject,
+	) (backend.Changes, error)
 	Beyond(index uint64) (reached <-chan struct{}, leave func())
 	ClusterBound() time.Duration
 }

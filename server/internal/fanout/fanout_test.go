@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 )
 
 const ms = time.Millisecond
@@ -53,26 +54,26 @@ func (l *fakeLog) Beyond(index uint64) (reached <-chan struct{}, leave func()) {
 
 // Changes returns one entry at a time.
 func (l *fakeLog) Changes(
-	after consent.Revision, _ int, _ []consent.ChangedSubject,
-) (consent.Changes, error) {
+	after consent.Revision, _ int, _ []backend.ChangedSubject,
+) (backend.Changes, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
 	newest := consent.Revision{Epoch: l.epoch, Index: uint64(len(l.entries))}
 	switch {
 	case l.closed:
-		return consent.Changes{}, errors.New("closed")
+		return backend.Changes{}, errors.New("closed")
 	case after == consent.Revision{}:
-		return consent.Changes{To: newest}, nil
+		return backend.Changes{To: newest}, nil
 	case after.Epoch != l.epoch:
-		return consent.Changes{}, consent.ErrEpoch
+		return backend.Changes{}, consent.ErrEpoch
 	case after.Index >= newest.Index:
-		return consent.Changes{To: after}, nil
+		return backend.Changes{To: after}, nil
 	}
 
-	subjects := make([]consent.ChangedSubject, l.entries[after.Index])
+	subjects := make([]backend.ChangedSubject, l.entries[after.Index])
 	after.Index++
-	return consent.Changes{To: after, Subjects: subjects}, nil
+	return backend.Changes{To: after, Subjects: subjects}, nil
 }
 
 // fleet is a Group whose log has one entry and has been idle for longer than the maximum interval.

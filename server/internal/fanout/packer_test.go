@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
@@ -25,7 +25,7 @@ func unpack(encoded []byte) (buckets []uint32) {
 func randomBuckets(n int) []uint32 {
 	buckets := make([]uint32, n)
 	for i := range buckets {
-		buckets[i] = rand.Uint32N(consent.Buckets)
+		buckets[i] = rand.Uint32N(event.Buckets)
 	}
 	return buckets
 }
@@ -35,7 +35,7 @@ func randomBuckets(n int) []uint32 {
 // slice as a stream does.
 func TestPackCacheCollisions(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
-		bucket := rapid.Uint32Range(0, consent.Buckets-1)
+		bucket := rapid.Uint32Range(0, event.Buckets-1)
 		length := rapid.IntRange(1, 4*minCachedBuckets).Draw(t, "length")
 		list := rapid.SliceOfN(bucket, length, length).Draw(t, "list")
 		reused := make([]uint32, length)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/writetrace"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
@@ -100,7 +101,7 @@ func (c *Client) Propose(
 
 	request := &peerv1.ProposeRequest{
 		Commands: commands,
-		Callers:  consent.CallersOf(ctx),
+		Callers:  backend.CallersOf(ctx),
 		Traced:   recorder != nil,
 	}
 	response, err := callPeer(ctx, c, leader, peerv1.PeerServiceClient.Propose, request)

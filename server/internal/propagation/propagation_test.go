@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/readview"
 )
@@ -25,9 +26,9 @@ type fakeState struct {
 	requested consent.Consistency
 }
 
-func (s *fakeState) View(_ context.Context, c consent.Consistency) (consent.View, error) {
+func (s *fakeState) View(_ context.Context, c consent.Consistency) (backend.View, error) {
 	s.requested = c
-	return consent.View{Head: &consent.Head{Revision: s.revision}}, nil
+	return backend.View{Head: &backend.Head{Revision: s.revision}}, nil
 }
 
 func (s *fakeState) ClusterBound() time.Duration { return s.bound }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -39,15 +40,15 @@ type fakeState struct {
 	lostAt atomic.Pointer[time.Time] // time of the last freshness proof; nil while connected
 }
 
-func (s *fakeState) View(_ context.Context, c consent.Consistency) (consent.View, error) {
+func (s *fakeState) View(_ context.Context, c consent.Consistency) (backend.View, error) {
 	revision := consent.Revision{Epoch: testEpoch, Index: s.index.Load()}
 	if c.AtLeast.Index > revision.Index {
-		return consent.View{}, consent.ErrStale
+		return backend.View{}, consent.ErrStale
 	}
 
 	freshAsOf := *cmp.Or(s.lostAt.Load(), new(time.Now()))
-	head := &consent.Head{Revision: revision}
-	return consent.View{Head: head, FreshAsOf: freshAsOf, Bound: testBound}, nil
+	head := &backend.Head{Revision: revision}
+	return backend.View{Head: head, FreshAsOf: freshAsOf, Bound: testBound}, nil
 }
 
 // revision returns the sidecar's revision, plus an offset.
@@ -156,14 +157,14 @@ func TestWaitForWrite(t *testing.T) {
 // slowState takes 100 ms to reach index 1, and never reaches a higher index.
 type slowState struct{ fakeState }
 
-func (s *slowState) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
+func (s *slowState) View(ctx context.Context, c consent.Consistency) (backend.View, error) {
 	switch c.AtLeast.Index {
 	case 0:
 	case 1:
 		time.Sleep(100 * time.Millisecond)
 	default:
 		<-ctx.Done()
-		return consent.View{}, ctx.Err()
+		return backend.View{}, ctx.Err()
 	}
 	return s.fakeState.View(ctx, consent.Consistency{})
 }

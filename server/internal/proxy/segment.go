@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
@@ -69,7 +70,7 @@ type SegmentCache interface {
 	// readview.ErrWouldBlock and a view that satisfies the segment's consistency requirement.
 	DecideLocally(
 		ctx context.Context, chunk *wire.Chunk, ids convert.IDList, isSmall bool,
-	) (*consentv1.CheckSegmentResponse, consent.View, error)
+	) (*consentv1.CheckSegmentResponse, backend.View, error)
 }
 
 // Segment answers the chunks on a stream in order, each from the cache or by a replica. The request
@@ -111,7 +112,7 @@ type queuedChunk struct {
 	err     error
 
 	// These fields are set when the chunk is forwarded.
-	view     consent.View // the response must be at least as new as this view
+	view     backend.View // the response must be at least as new as this view
 	sentAt   time.Time
 	response *consentv1.CheckSegmentResponse // nil until it has arrived
 }
@@ -361,7 +362,7 @@ func (p *segmentProxy) forward(ctx context.Context, c *queuedChunk, mode readvie
 
 // firstMessage returns the opening message for an upstream stream, with view's revision as the
 // minimum.
-func (p *segmentProxy) firstMessage(view consent.View) *consentv1.CheckSegmentRequest {
+func (p *segmentProxy) firstMessage(view backend.View) *consentv1.CheckSegmentRequest {
 	request := proto.CloneOf(p.request)
 	setAtLeast(request, p.views.Token(view.Revision))
 	return &consentv1.CheckSegmentRequest{
@@ -372,7 +373,7 @@ func (p *segmentProxy) firstMessage(view consent.View) *consentv1.CheckSegmentRe
 // proxyChunk sends a chunk to a replica on a dedicated stream, and retries on another replica if
 // the connection fails.
 func (p *segmentProxy) proxyChunk(
-	ctx context.Context, view consent.View, chunk *consentv1.CheckSegmentRequest,
+	ctx context.Context, view backend.View, chunk *consentv1.CheckSegmentRequest,
 ) (*consentv1.CheckSegmentResponse, error) {
 	first := p.firstMessage(view)
 	response := new(consentv1.CheckSegmentResponse)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
@@ -78,7 +79,7 @@ func newSegmentRig(t *testing.T, isCached bool) *segmentRig {
 
 func (r *segmentRig) DecideLocally(
 	ctx context.Context, _ *wire.Chunk, ids convert.IDList, _ bool,
-) (*consentv1.CheckSegmentResponse, consent.View, error) {
+) (*consentv1.CheckSegmentResponse, backend.View, error) {
 	view, _ := r.View(ctx, consent.Consistency{})
 	if !r.isCached {
 		return nil, view, readview.ErrWouldBlock

@@ -1,6 +1,6 @@
 package readview
 
-import "github.com/consentd/consentd/consent"
+import "github.com/consentd/consentd/internal/api/backend"
 
 // After a cluster detects that it has lost acknowledged writes, no view is fresh, so every check
 // fails with STALE. The rest of the API stays available. A migration suspends checks in the same
@@ -40,7 +40,7 @@ func Migrating(state State) error {
 // DespiteLoss restores a view's staleness bound, which is zero while checks are suspended after
 // lost writes. Use it only for reads that make no decision, such as the records and histories that
 // operators need to find the missing writes.
-func (l *Loader) DespiteLoss(view consent.View) consent.View {
+func (l *Loader) DespiteLoss(view backend.View) backend.View {
 	if view.Bound == 0 {
 		view.Bound = l.EverywhereWithin()
 	}

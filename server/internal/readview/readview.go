@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -21,7 +23,7 @@ import (
 
 // State provides the views of a replica or a sidecar. See server.State.
 type State interface {
-	View(ctx context.Context, c consent.Consistency) (consent.View, error)
+	View(ctx context.Context, c consent.Consistency) (backend.View, error)
 }
 
 // Options configure a Loader. State and Now are required.
@@ -68,13 +70,13 @@ var ErrWouldBlock = errors.New("check would block")
 // consent.ErrNotReady if the process has no state yet.
 func (l *Loader) View(
 	ctx context.Context, consistency consent.Consistency,
-) (consent.View, error) {
+) (backend.View, error) {
 	view, err := l.state.View(ctx, consistency)
 	if err != nil {
-		return consent.View{}, err
+		return backend.View{}, err
 	}
 	if view.Head == nil {
-		return consent.View{}, consent.ErrNotReady
+		return backend.View{}, consent.ErrNotReady
 	}
 	return view, nil
 }
@@ -82,9 +84,9 @@ func (l *Loader) View(
 // LocalView returns the local state, or ErrWouldBlock if it doesn't meet the consistency yet.
 func (l *Loader) LocalView(
 	ctx context.Context, consistency consent.Consistency,
-) (consent.View, error) {
+) (backend.View, error) {
 	if consistency.Full {
-		return consent.View{}, ErrWouldBlock
+		return backend.View{}, ErrWouldBlock
 	}
 
 	view, err := l.View(ctx, consent.Consistency{})
@@ -95,7 +97,7 @@ func (l *Loader) LocalView(
 
 	// Leave errors and waiting to the caller's retry in blocking mode.
 	if err != nil || view.Revision.Epoch != required.Epoch || view.Revision.Index < required.Index {
-		return consent.View{}, ErrWouldBlock
+		return backend.View{}, ErrWouldBlock
 	}
 	return view, nil
 }
@@ -104,10 +106,10 @@ func (l *Loader) LocalView(
 // view is also returned if the error is consent.ErrUnknownTenant.
 func (l *Loader) Tenant(
 	ctx context.Context, name string, required *consentv1.Consistency, mode Mode,
-) (view consent.View, tenant *consent.Tenant, err error) {
+) (view backend.View, tenant *policy.Tenant, err error) {
 	consistency, err := convert.Consistency(required)
 	if err != nil {
-		return consent.View{}, nil, err
+		return backend.View{}, nil, err
 	}
 
 	if mode == Blocking {
@@ -116,7 +118,7 @@ func (l *Loader) Tenant(
 		view, err = l.LocalView(ctx, consistency)
 	}
 	if err != nil {
-		return consent.View{}, nil, err
+		return backend.View{}, nil, err
 	}
 
 	name = cmp.Or(name, convert.DefaultTenant)
@@ -127,7 +129,7 @@ func (l *Loader) Tenant(
 
 	// A stale view doesn't prove that the tenant is unknown: it may have been created since.
 	if _, fresh := view.Age(l.now()); !fresh {
-		return consent.View{}, nil, consent.ErrStale
+		return backend.View{}, nil, consent.ErrStale
 	}
 	return view, nil, rpcerror.UnknownTenant(name)
 }
@@ -135,8 +137,8 @@ func (l *Loader) Tenant(
 // Refresh reloads the view after a job has waited for a pacer slot. On error, or if the tenant or
 // epoch has changed, it returns the old view, which remains usable until it is stale.
 func (l *Loader) Refresh(
-	ctx context.Context, old consent.View, t *consent.Tenant,
-) consent.View {
+	ctx context.Context, old backend.View, t *policy.Tenant,
+) backend.View {
 	newest, err := l.View(ctx, consent.Consistency{})
 	if err != nil || newest.Revision.Epoch != old.Revision.Epoch || newest.Tenants[t.Name] != t {
 		return old
@@ -148,7 +150,7 @@ func (l *Loader) Refresh(
 // staleness bound or half of the caller's remaining time, whichever is shorter.
 func (l *Loader) ViewSoon(
 	ctx context.Context, revision consent.Revision,
-) (consent.View, error) {
+) (backend.View, error) {
 	view, err := l.View(ctx, consent.Consistency{})
 	if err != nil {
 		return view, err
@@ -179,7 +181,7 @@ func (l *Loader) EverywhereWithin() time.Duration {
 
 // ClusterTime returns the local time, clamped to the range of the cluster's clocks. It is used to
 // validate events and request ids.
-func (l *Loader) ClusterTime(view consent.View) consent.Time {
+func (l *Loader) ClusterTime(view backend.View) consent.Time {
 	now := l.now()
 	return view.Interval(now).Clamp(consent.TimeOf(now))
 }

@@ -7,15 +7,17 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // fakeState returns a fixed view and records the consistency of each View call.
 type fakeState struct {
-	view      consent.View
+	view      backend.View
 	requested []consent.Consistency
 }
 
-func (s *fakeState) View(_ context.Context, c consent.Consistency) (consent.View, error) {
+func (s *fakeState) View(_ context.Context, c consent.Consistency) (backend.View, error) {
 	s.requested = append(s.requested, c)
 	return s.view, nil
 }
@@ -25,17 +27,17 @@ func (*fakeState) ClusterBound() time.Duration { return time.Minute }
 // newLoader returns a loader for a fresh state at index 5 of epoch 1, with the tenant shop.
 func newLoader() (*Loader, *fakeState) {
 	now := time.Now()
-	state := &fakeState{view: consent.View{
-		Head:      headAt(1, 5, &consent.Tenant{Name: "shop"}),
+	state := &fakeState{view: backend.View{
+		Head:      headAt(1, 5, &policy.Tenant{Name: "shop"}),
 		FreshAsOf: now, Bound: time.Second,
 	}}
 	return NewLoader(Options{State: state, Now: func() time.Time { return now }}), state
 }
 
-func headAt(epoch, index uint64, t *consent.Tenant) *consent.Head {
-	return &consent.Head{
+func headAt(epoch, index uint64, t *policy.Tenant) *backend.Head {
+	return &backend.Head{
 		Revision: consent.Revision{Epoch: epoch, Index: index},
-		Tenants:  map[string]*consent.Tenant{t.Name: t},
+		Tenants:  map[string]*policy.Tenant{t.Name: t},
 	}
 }
 
@@ -92,11 +94,11 @@ func TestRefreshKeepsTenantAndEpoch(t *testing.T) {
 	shop := old.Tenants["shop"]
 
 	for name, tt := range map[string]struct {
-		head *consent.Head
+		head *backend.Head
 		want uint64
 	}{
 		"further writes": {headAt(1, 9, shop), 9},
-		"another policy": {headAt(1, 9, &consent.Tenant{Name: "shop"}), 5},
+		"another policy": {headAt(1, 9, &policy.Tenant{Name: "shop"}), 5},
 		"a restore":      {headAt(2, 9, shop), 5},
 	} {
 		state.view.Head = tt.head

@@ -13,6 +13,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 )
 
@@ -57,7 +58,7 @@ func Public(err error) error {
 func WithText(err error, text string) error { return Public(apierrors.WithText(err, text)) }
 
 // UnknownPermission returns the error for a permission that the tenant's policy doesn't declare.
-func UnknownPermission(t *consent.Tenant, name string) error {
+func UnknownPermission(t *policy.Tenant, name string) error {
 	return Public(apierrors.UnknownPermission(t, name))
 }
 

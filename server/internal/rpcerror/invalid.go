@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // MaxViolations is the maximum number of invalid fields listed in one response.
@@ -31,10 +31,10 @@ func (e *InvalidError) Error() string {
 func (e *InvalidError) HasViolations() bool { return len(e.violations) > 0 }
 
 // Add appends err's field violations, prefixing their paths with part, such as "events[3]". It
-// returns false if err is neither an *InvalidError nor a *consent.EventError.
+// returns false if err is neither an *InvalidError nor a *event.EventError.
 func (e *InvalidError) Add(part string, err error) bool {
-	if event, ok := errors.AsType[*consent.EventError](err); ok {
-		err = Invalid(event.Field, "%s", event.Message)
+	if ev, ok := errors.AsType[*event.EventError](err); ok {
+		err = Invalid(ev.Field, "%s", ev.Message)
 	}
 	ofPart, ok := errors.AsType[*InvalidError](err)
 	if !ok {

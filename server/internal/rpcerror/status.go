@@ -8,7 +8,10 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
@@ -29,11 +32,11 @@ func Status(err error) *status.Status {
 	if invalid, ok := errors.AsType[*InvalidError](err); ok {
 		return invalidStatus(invalid)
 	}
-	if event, ok := errors.AsType[*consent.EventError](err); ok {
-		return Status(Invalid(event.Field, "%s", event.Message))
+	if ev, ok := errors.AsType[*event.EventError](err); ok {
+		return Status(Invalid(ev.Field, "%s", ev.Message))
 	}
-	if policy, ok := errors.AsType[*consent.PolicyError](err); ok {
-		return policyStatus(policy)
+	if pol, ok := errors.AsType[*policy.Error](err); ok {
+		return policyStatus(pol)
 	}
 	if public, ok := errors.AsType[*publicError](err); ok {
 		return publicStatus(public)
@@ -75,7 +78,7 @@ func invalidStatus(err *InvalidError) *status.Status {
 		&errdetails.BadRequest{FieldViolations: violations})
 }
 
-func policyStatus(err *consent.PolicyError) *status.Status {
+func policyStatus(err *policy.Error) *status.Status {
 	var faults []*violation
 	for _, fault := range err.Faults {
 		faults = append(faults, &violation{Field: "document", Description: fault.String()})
@@ -97,7 +100,7 @@ func publicStatus(err *publicError) *status.Status {
 // knownStatus returns the status for an error listed in apierrors.Table. It uses the table's
 // message, unless the error's own message can never contain a subject id.
 func knownStatus(known *apierrors.Error, err error) *status.Status {
-	requestTime, ok := errors.AsType[*consent.RequestTimeError](err)
+	requestTime, ok := errors.AsType[*backend.RequestTimeError](err)
 	if ok && errors.Is(requestTime.Err, known.Err) {
 		return NewStatus(known.Reason, requestTime.Error())
 	}
@@ -108,7 +111,7 @@ func knownStatus(known *apierrors.Error, err error) *status.Status {
 			return newStatusWithMetadata(known.Reason, Truncate(err.Error()),
 				map[string]string{apierrors.LostWritesKey: "true"})
 		}
-		if stale, ok := errors.AsType[*consent.StaleError](err); ok {
+		if stale, ok := errors.AsType[*backend.StaleError](err); ok {
 			return newStatusWithMetadata(known.Reason, stale.Error(),
 				map[string]string{"reached": stale.Reached.String()})
 		}

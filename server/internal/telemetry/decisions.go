@@ -9,6 +9,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/ignoredsignals"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/stripes"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/convert"
@@ -171,7 +172,7 @@ type IgnoredSignals struct {
 func NewIgnoredSignals(log *slog.Logger) *IgnoredSignals { return &IgnoredSignals{log: log} }
 
 // Add counts the privacy signals that were sent with a check but ignored in its results.
-func (c *IgnoredSignals) Add(t *consent.Tenant, results []wire.Result) {
+func (c *IgnoredSignals) Add(t *policy.Tenant, results []wire.Result) {
 	for i := range results {
 		if r := &results[i]; r.IgnoredSignals != 0 {
 			c.counts.Add(c.log, t.Name, r.Permission, r.IgnoredSignals)
@@ -181,7 +182,7 @@ func (c *IgnoredSignals) Add(t *consent.Tenant, results []wire.Result) {
 
 // WarnOfVendors logs a warning, once, if a check lists vendors but the tenant has no vendor
 // registrations. sent may be nil.
-func (c *IgnoredSignals) WarnOfVendors(t *consent.Tenant, sent *wire.Signals) {
+func (c *IgnoredSignals) WarnOfVendors(t *policy.Tenant, sent *wire.Signals) {
 	if sent != nil && len(sent.Vendors) > 0 {
 		c.counts.WarnOfVendors(c.log, t)
 	}

@@ -6,7 +6,7 @@
 // count the id's events.
 package lengthbound
 
-import "github.com/consentd/consentd/consent"
+import "github.com/consentd/consentd/internal/rules/event"
 
 const (
 	// Max is the highest bound. It limits how much an id's cost is overestimated.
@@ -29,25 +29,25 @@ type slot struct {
 }
 
 // NoteLength records an upper bound on a history's current or earlier length.
-func (t *Table) NoteLength(key consent.Pseudonym, events int) {
+func (t *Table) NoteLength(key event.Pseudonym, events int) {
 	s := t.slotOf(key)
 	s.longest = max(s.longest, saturated(events))
 }
 
 // NoteGrowth records an upper bound on the growth of a history of unknown length.
-func (t *Table) NoteGrowth(key consent.Pseudonym, events int) {
+func (t *Table) NoteGrowth(key event.Pseudonym, events int) {
 	s := t.slotOf(key)
 	s.growth = saturated(int(s.growth) + events)
 }
 
 // Bound returns an upper bound on a history's length. ok is false if the bound exceeds Max.
-func (t *Table) Bound(key consent.Pseudonym) (events int, ok bool) {
+func (t *Table) Bound(key event.Pseudonym) (events int, ok bool) {
 	s := t.slotOf(key)
 	events = int(s.longest + s.growth)
 	return events, events <= Max
 }
 
 // slotOf needs no hash function, because a pseudonym is a keyed hash.
-func (t *Table) slotOf(key consent.Pseudonym) *slot { return &t.slots[key[0]%slots] }
+func (t *Table) slotOf(key event.Pseudonym) *slot { return &t.slots[key[0]%slots] }
 
 func saturated(events int) uint8 { return uint8(min(events, Max+1)) }

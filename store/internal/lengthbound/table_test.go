@@ -3,25 +3,25 @@ package lengthbound
 import (
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 func TestBound(t *testing.T) {
-	anna, ben := consent.Pseudonym{1}, consent.Pseudonym{1 + slots} // same slot
+	anna, ben := event.Pseudonym{1}, event.Pseudonym{1 + slots} // same slot
 	const unknown = -1
 
 	table := new(Table)
 	for _, step := range []struct {
 		name   string
-		note   func(consent.Pseudonym, int)
-		key    consent.Pseudonym
+		note   func(event.Pseudonym, int)
+		key    event.Pseudonym
 		events int
 		want   int // Anna's bound
 	}{
 		{"growth before the first length", table.NoteGrowth, anna, 1, 1},
 		{"a length from before that growth", table.NoteLength, anna, 3, 4},
 		{"a shorter history in the slot", table.NoteLength, ben, 2, 4},
-		{"a long history in another slot", table.NoteLength, consent.Pseudonym{2}, 1000, 4},
+		{"a long history in another slot", table.NoteLength, event.Pseudonym{2}, 1000, 4},
 		{"the longest history with a bound", table.NoteLength, ben, Max - 1, Max},
 		{"growth that would overflow a byte", table.NoteGrowth, anna, 255, unknown},
 		{"a length that would overflow a byte", table.NoteLength, anna, 240, unknown},

@@ -1,7 +1,7 @@
 // Package linkgraph determines which ids belong to one person, and until when, from the links in
 // their histories.
 //
-// An id's unlinks divide its history into periods (see consent.LinkPeriod), and each period is a
+// An id's unlinks divide its history into periods (see rules.LinkPeriod), and each period is a
 // node. A link between some ids connects those of their periods that contain it. A group is a
 // connected component: the ids of one person. Groups are cached, because an app that unlinks its id
 // at each logout has thousands of periods in one group.
@@ -13,20 +13,22 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // Key is the pseudonym of an id.
-type Key = consent.Pseudonym
+type Key = event.Pseudonym
 
 // Link refers to another id with which blocking events are shared: all events while the ids are
 // linked, and afterward only those up to Until.
 type Link struct {
 	Key   Key
-	Until consent.Time // consent.MaxTime for a current link
+	Until consent.Time // event.MaxTime for a current link
 }
 
 // IsCurrent reports whether the two ids are still linked.
-func (l Link) IsCurrent() bool { return l.Until == consent.MaxTime }
+func (l Link) IsCurrent() bool { return l.Until == event.MaxTime }
 
 // Compare sorts current links before former links, and both by their keys.
 func Compare(a, b Link) int {
@@ -66,7 +68,7 @@ type Graph struct {
 type Source interface {
 	// Periods returns an id's links, split into periods at each unlink. The current period is
 	// first.
-	Periods(key Key) []consent.LinkPeriod
+	Periods(key Key) []rules.LinkPeriod
 }
 
 // New returns a graph that reads its links from source.
@@ -77,14 +79,14 @@ func New(source Source) *Graph {
 // id holds the graph nodes of one pseudonym.
 type id struct {
 	key     Key
-	periods []consent.LinkPeriod
+	periods []rules.LinkPeriod
 	nodes   []node // nodes[i] represents periods[i]
 }
 
 // node represents one id during one period, the time between two of its unlinks.
 type node struct {
 	id     *id
-	period *consent.LinkPeriod
+	period *rules.LinkPeriod
 	sets   []*set
 	group  *group // nil until it is resolved
 	seenIn int    // visit marker: the last search to reach this node
@@ -93,7 +95,7 @@ type node struct {
 // group is a connected component.
 type group struct {
 	// lastEnds lists the group's ids in key order, each with the time at which it last left the
-	// group (consent.MaxTime if it is still a member).
+	// group (event.MaxTime if it is still a member).
 	lastEnds []Link
 	seenIn   int // visit marker: the last groupsOf call to return this group
 }
@@ -167,7 +169,7 @@ func (g *Graph) Connected(key Key) (keys []Key) {
 func (g *Graph) IsLinked(key Key, ids []Key) bool { return g.idOf(key).periods[0].Has(ids) }
 
 // Ends returns each time at which key and other stopped being linked, directly or indirectly,
-// because one of them was unlinked. A current link yields consent.MaxTime.
+// because one of them was unlinked. A current link yields event.MaxTime.
 func (g *Graph) Ends(key, other Key) (ends []consent.Time) {
 	nodes := g.idOf(key).nodes
 	for i := range nodes {
@@ -182,7 +184,7 @@ func (g *Graph) Ends(key, other Key) (ends []consent.Time) {
 
 // LastLeaving returns when the last other id was unlinked from a group of linked ids: the one that
 // key was in during period, an index into Source.Periods. It returns zero if the group had no other
-// ids, and consent.MaxTime if one remains.
+// ids, and event.MaxTime if one remains.
 func (g *Graph) LastLeaving(key Key, period int) (at consent.Time) {
 	for _, other := range g.groupOf(&g.idOf(key).nodes[period]).lastEnds {
 		if other.Key != key {

@@ -6,19 +6,20 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
-
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/google/go-cmp/cmp"
 )
 
 // histories is a Source that counts its reads.
 type histories struct {
-	events map[Key][]consent.Event
+	events map[Key][]event.Event
 	reads  int
 }
 
-func (h *histories) Periods(key Key) []consent.LinkPeriod {
+func (h *histories) Periods(key Key) []rules.LinkPeriod {
 	h.reads++
-	return consent.Record(nil).LinkPeriods(h.events[key])
+	return rules.Record(nil).LinkPeriods(h.events[key])
 }
 
 func keyOf(letter rune) Key { return Key{uint64(letter)} }
@@ -26,7 +27,7 @@ func keyOf(letter rune) Key { return Key{uint64(letter)} }
 // play builds histories from a script whose steps have the timestamps 1, 2, 3 and so on. "ab" links
 // ids a and b, and "-a" unlinks a. All events arrive in order.
 func play(story string) *histories {
-	h := &histories{events: map[Key][]consent.Event{}}
+	h := &histories{events: map[Key][]event.Event{}}
 	for i, step := range strings.Fields(story) {
 		letters, isUnlink := strings.CutPrefix(step, "-")
 		var ids []Key
@@ -34,9 +35,9 @@ func play(story string) *histories {
 			ids = append(ids, keyOf(letter))
 		}
 
-		e := consent.Event{Kind: consent.Linked, OccurredAt: consent.Time(i + 1), Linked: ids, Anew: true}
+		e := event.Event{Kind: event.Linked, OccurredAt: consent.Time(i + 1), Linked: ids, Anew: true}
 		if isUnlink {
-			e.Kind, e.Linked, e.Prompt = consent.Unlinked, []Key{ids[0], ids[0]}, true
+			e.Kind, e.Linked, e.Prompt = event.Unlinked, []Key{ids[0], ids[0]}, true
 		}
 		for _, id := range ids {
 			h.events[id] = append(h.events[id], e)
@@ -46,7 +47,7 @@ func play(story string) *histories {
 }
 
 func TestLinks(t *testing.T) {
-	now := func(letter rune) Link { return Link{keyOf(letter), consent.MaxTime} }
+	now := func(letter rune) Link { return Link{keyOf(letter), event.MaxTime} }
 	until := func(letter rune, at consent.Time) Link { return Link{keyOf(letter), at} }
 
 	for _, tt := range []struct {

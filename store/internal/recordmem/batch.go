@@ -3,7 +3,7 @@ package recordmem
 import (
 	"sync/atomic"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 )
 
 // Batched lookup of records.
@@ -20,14 +20,14 @@ import (
 // lineWords is the number of words in a cache line.
 const lineWords = 8
 
-// GetBatch stores the result of Get for each of up to consent.BlockSize keys.
-func (m *Memory) GetBatch(keys []Key, into *consent.Block) {
+// GetBatch stores the result of Get for each of up to rules.BlockSize keys.
+func (m *Memory) GetBatch(keys []Key, into *rules.Block) {
 	var (
-		versions [consent.BlockSize]uint64
-		found    [consent.BlockSize]slot
-		space    [2 * consent.BlockSize]*uint64
+		versions [rules.BlockSize]uint64
+		found    [rules.BlockSize]slot
+		space    [2 * rules.BlockSize]*uint64
 	)
-	keys = keys[:min(len(keys), consent.BlockSize)]
+	keys = keys[:min(len(keys), rules.BlockSize)]
 	for i := range keys {
 		versions[i] = m.shards[ShardOf(keys[i])].version.Load()
 	}
@@ -92,7 +92,7 @@ func (m *Memory) probe(key Key) slot {
 
 // readFound completes a lookup, given the first slot that matches key's tag and the shard version
 // loaded before that slot.
-func (m *Memory) readFound(key Key, version uint64, found slot, buf *consent.Buffer) []uint64 {
+func (m *Memory) readFound(key Key, version uint64, found slot, buf *rules.Buffer) []uint64 {
 	var words []uint64
 	if found != 0 {
 		block := m.arena.words(found.block())

@@ -5,9 +5,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/test/testrapid"
-
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 )
@@ -31,13 +30,13 @@ func TestBatchAgreesWithGet(t *testing.T) {
 			m.Put(draw(), rapid.SliceOfN(rapid.Uint64(), 1, 70).Draw(t, "words"))
 		}
 		var keys []Key
-		for range rapid.IntRange(0, consent.BlockSize).Draw(t, "keys") {
+		for range rapid.IntRange(0, rules.BlockSize).Draw(t, "keys") {
 			keys = append(keys, draw())
 		}
-		block := new(consent.Block)
+		block := new(rules.Block)
 		m.GetBatch(keys, block)
 		for i, key := range keys {
-			var buf consent.Buffer
+			var buf rules.Buffer
 			if diff := cmp.Diff(m.Get(key, &buf), []uint64(block.Records[i])); diff != "" {
 				t.Fatalf("record %d of %d (key %x) mismatch (-Get +GetBatch):\n%s",
 					i, len(keys), key, diff)
@@ -50,13 +49,13 @@ func TestBatchAgreesWithGet(t *testing.T) {
 // torn, or older than the last version acknowledged before the call.
 func TestBatchIsNeverTornOrStale(t *testing.T) {
 	m := newTestMemory(t)
-	const subjects, puts = consent.BlockSize, 5_000
+	const subjects, puts = rules.BlockSize, 5_000
 	key := func(n uint64) Key { return Key{3<<52 | mix(n%subjects)>>shardBits, n % subjects} }
 	var acknowledged atomic.Uint64
 	var readers sync.WaitGroup
 	for range 2 {
 		readers.Go(func() {
-			block, keys := new(consent.Block), make([]Key, consent.BlockSize)
+			block, keys := new(rules.Block), make([]Key, rules.BlockSize)
 			for version := uint64(0); version < puts && !t.Failed(); {
 				version = acknowledged.Load()
 				for i := range keys {
@@ -97,7 +96,7 @@ func TestBatchRetriesAfterPut(t *testing.T) {
 		"nothing":                  0,
 		"another block of the key": makeSlot(key, len(other), m.arena.write(key, other)),
 	} {
-		var buf consent.Buffer
+		var buf rules.Buffer
 		if diff := cmp.Diff(words, m.readFound(key, before, found, &buf)); diff != "" {
 			t.Errorf("readFound(stale slot pointing to %s) mismatch (-want +got):\n%s", name, diff)
 		}
@@ -117,7 +116,7 @@ func TestBatchFallsBackToTheMutex(t *testing.T) {
 			s.version.Add(1)
 		}
 	})
-	block := new(consent.Block)
+	block := new(rules.Block)
 	for range 100 {
 		m.GetBatch([]Key{nthKey(1), nthKey(2)}, block)
 		if diff := cmp.Diff(words, []uint64(block.Records[0])); diff != "" ||
@@ -132,14 +131,14 @@ func TestBatchFallsBackToTheMutex(t *testing.T) {
 
 func TestBatchAllocatesNothing(t *testing.T) {
 	m := newTestMemory(t)
-	keys := make([]Key, consent.BlockSize)
+	keys := make([]Key, rules.BlockSize)
 	for i := range keys {
 		keys[i] = nthKey(uint64(i))
 		if i%3 > 0 {
 			m.Put(keys[i], make([]uint64, benchRecordWords))
 		}
 	}
-	block := new(consent.Block)
+	block := new(rules.Block)
 	if n := testing.AllocsPerRun(100, func() { m.GetBatch(keys, block) }); n != 0 {
 		t.Errorf("GetBatch(%d keys) allocated %v times, want 0", len(keys), n)
 	}

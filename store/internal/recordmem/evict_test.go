@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 )
 
 // shardedSource is a fake Source that serves version 1 of each key's record.
@@ -49,8 +49,8 @@ func (s *shardedSource) Scan(first, last uint64, f func(Key, []uint64)) error {
 // missingRead returns the name of the first read method that fails to find all keys, or "" if all
 // methods succeed.
 func missingRead(m *Memory, keys []Key) string {
-	var block consent.Block
-	for batch := range slices.Chunk(keys, consent.BlockSize) {
+	var block rules.Block
+	for batch := range slices.Chunk(keys, rules.BlockSize) {
 		m.GetBatch(batch, &block)
 		for i, key := range batch {
 			if !intact(key, block.Records[i]) {
@@ -131,8 +131,8 @@ func TestReadsDuringEvictions(t *testing.T) {
 
 func TestFailedSourceIsReported(t *testing.T) {
 	for name, read := range map[string]func(*Memory){
-		"Get":      func(m *Memory) { m.Get(nthKey(0), new(consent.Buffer)) },
-		"GetBatch": func(m *Memory) { m.GetBatch([]Key{nthKey(0)}, new(consent.Block)) },
+		"Get":      func(m *Memory) { m.Get(nthKey(0), new(rules.Buffer)) },
+		"GetBatch": func(m *Memory) { m.GetBatch([]Key{nthKey(0)}, new(rules.Block)) },
 		"Each":     func(m *Memory) { m.Each(func(Key, []uint64) bool { return true }) },
 	} {
 		source, m := newSourceAndMemory(t, 1)

@@ -10,11 +10,12 @@ import (
 	"sync/atomic"
 	"unsafe"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 )
 
 // Key is a subject's pseudonym. The index relies on its uniform distribution.
-type Key = consent.Pseudonym
+type Key = event.Pseudonym
 
 const (
 	// MaxRecordWords is the maximum record length, in words.
@@ -23,7 +24,7 @@ const (
 	// keyWords is the number of words before the record in a block.
 	keyWords = 2
 
-	_ = uint(MaxRecordWords - consent.MaxRecordWords) // compile-time check: every record fits
+	_ = uint(MaxRecordWords - rules.MaxRecordWords) // compile-time check: every record fits
 )
 
 // Memory maps keys to records. All its methods are safe for concurrent use.
@@ -96,7 +97,7 @@ func New() *Memory {
 
 // Get returns a copy of key's record, or nil if there is none. The copy is stored in buf if it
 // fits, and allocated otherwise.
-func (m *Memory) Get(key Key, buf *consent.Buffer) []uint64 {
+func (m *Memory) Get(key Key, buf *rules.Buffer) []uint64 {
 	s := &m.shards[ShardOf(key)]
 	for range maxReadTries {
 		version := s.version.Load()

@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 )
 
 // benchRecordWords is the length of a record with four permissions.
@@ -45,7 +45,7 @@ var sink uint64
 func BenchmarkGet(b *testing.B) {
 	for _, n := range benchSizes() {
 		m := loadMemory(n)
-		var buf consent.Buffer
+		var buf rules.Buffer
 		get := func(key Key) uint64 { return uint64(len(m.Get(key, &buf))) }
 		b.Run(fmt.Sprintf("hit/%d", n), func(b *testing.B) { benchmarkKeys(b, 0, n, get) })
 		b.Run(fmt.Sprintf("miss/%d", n), func(b *testing.B) { benchmarkKeys(b, n, n, get) })

@@ -9,9 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/test/testrapid"
-
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 )
@@ -42,7 +41,7 @@ func intact(key Key, words []uint64) bool {
 
 func checkGet(tb rapid.TB, m *Memory, key Key, want []uint64) {
 	tb.Helper()
-	var buf consent.Buffer
+	var buf rules.Buffer
 	if got := m.Get(key, &buf); !slices.Equal(got, want) {
 		tb.Fatalf("Get(%x) mismatch (-want +got):\n%s", key, cmp.Diff(want, got))
 	}
@@ -74,7 +73,7 @@ func TestMemoryReturnsPrivateCopies(t *testing.T) {
 	words := []uint64{1, 2, 3}
 	m.Put(nthKey(1), words)
 	words[0] = 9
-	var buf, other consent.Buffer
+	var buf, other rules.Buffer
 	got := m.Get(nthKey(1), &buf)
 	m.Put(nthKey(1), []uint64{7, 7, 7})
 	m.Get(nthKey(1), &other)
@@ -258,7 +257,7 @@ func TestReadersSeeWholeRecords(t *testing.T) {
 
 func checkWholeRecord(t *testing.T, m *Memory, key Key) {
 	t.Helper()
-	var buf consent.Buffer
+	var buf rules.Buffer
 	if words := m.Get(key, &buf); !intact(key, words) {
 		t.Errorf("Get(%x) = %x, want an intact record", key, words)
 	}
@@ -291,7 +290,7 @@ func TestReaderNeverMissesAcknowledgedPut(t *testing.T) {
 	var readers sync.WaitGroup
 	for range 3 {
 		readers.Go(func() {
-			var buf consent.Buffer
+			var buf rules.Buffer
 			for version := uint64(0); version < puts && !t.Failed(); {
 				if version = acknowledged.Load(); version == 0 {
 					continue
@@ -362,7 +361,7 @@ func TestHostileSlots(t *testing.T) {
 	for range 10_000 {
 		hostile = append(hostile, random.Uint64(), random.Uint64()>>uint(random.IntN(64)))
 	}
-	block := new(consent.Block)
+	block := new(rules.Block)
 	withTag := func(key Key, word uint64) uint64 {
 		return uint64(makeSlot(key, 0, 0)) | word<<tagBits>>tagBits
 	}
@@ -372,7 +371,7 @@ func TestHostileSlots(t *testing.T) {
 		slots[home(key, len(slots))] = withTag(key, word)
 		m.GetBatch([]Key{key}, block)
 	}
-	var buf consent.Buffer
+	var buf rules.Buffer
 	for i, word := range hostile {
 		key := nthKey(uint64(i))
 		own := withTag(key, word)
@@ -427,7 +426,7 @@ func TestReadersFallBackToTheMutex(t *testing.T) {
 
 func TestGetAllocatesNothing(t *testing.T) {
 	m := newTestMemory(t)
-	var buf consent.Buffer
+	var buf rules.Buffer
 	for _, length := range []int{1, benchRecordWords, len(buf)} {
 		m.Put(nthKey(1), make([]uint64, length))
 		for name, key := range map[string]Key{"hit": nthKey(1), "miss": nthKey(2)} {

@@ -9,9 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/test/testrapid"
-
 	"pgregory.net/rapid"
 )
 
@@ -84,8 +83,8 @@ func (m *modelledMemory) Scan(first, _ uint64, f func(Key, []uint64)) error {
 
 // check compares lookups and scans with the model. keys must include every key ever written.
 func (m *modelledMemory) check(t *rapid.T, keys []Key) {
-	var block consent.Block
-	for batch := range slices.Chunk(keys, consent.BlockSize) {
+	var block rules.Block
+	for batch := range slices.Chunk(keys, rules.BlockSize) {
 		m.memory.GetBatch(batch, &block)
 		for i, key := range batch {
 			want := m.records[ShardOf(key)][key]
@@ -220,7 +219,7 @@ func (r *racedRemovals) round(number, records uint64) {
 // returns "" if all reads are correct.
 func (r *racedRemovals) wrongRead() string {
 	removed := *r.removed.Load()
-	var block consent.Block
+	var block rules.Block
 	r.memory.GetBatch(r.kept, &block)
 	for i, key := range r.kept {
 		if !intact(key, block.Records[i]) {

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 )
 
 // Shards is the number of index shards.
@@ -143,7 +143,7 @@ func blockHasKey(block []uint64, key Key) bool {
 
 // lookup returns a copy of key's record. The copy is valid only if the shard's version is unchanged
 // across the call.
-func (m *Memory) lookup(s *shard, key Key, buf *consent.Buffer) []uint64 {
+func (m *Memory) lookup(s *shard, key Key, buf *rules.Buffer) []uint64 {
 	_, block := m.find(m.slotsOf(tableRef(s.table.Load())), key)
 	if block == nil {
 		return nil
@@ -152,7 +152,7 @@ func (m *Memory) lookup(s *shard, key Key, buf *consent.Buffer) []uint64 {
 }
 
 // copyRecord copies a record into buf, or into a new slice if it doesn't fit.
-func copyRecord(record []uint64, buf *consent.Buffer) []uint64 {
+func copyRecord(record []uint64, buf *rules.Buffer) []uint64 {
 	words := buf[:]
 	if len(record) > len(words) {
 		words = make([]uint64, len(record))

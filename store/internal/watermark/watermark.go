@@ -17,6 +17,9 @@ import (
 	"sync"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // Watermarks records when each tenant last had an event that may override an opt-out, such as a
@@ -53,25 +56,25 @@ func New(start consent.Time) *Watermarks {
 
 // Observe raises the watermarks for an event. Call it after the event's timestamp is final, and
 // before the event becomes visible.
-func (w *Watermarks) Observe(tenant string, e *consent.Event) {
+func (w *Watermarks) Observe(tenant string, e *event.Event) {
 	switch {
-	case e.Kind == consent.Granted && !e.IsDenial():
+	case e.Kind == event.Granted && !e.IsDenial():
 		// Include consents that lack a proof or a confirmation, because either may be added later.
 		for _, permission := range e.Scope.Permissions {
 			w.raise(key{tenant, classOfConsent(e), permission}, e.OccurredAt)
 		}
-	case e.Kind == consent.ObjectionLifted && e.Objection == consent.ObjectionProcessing:
+	case e.Kind == event.ObjectionLifted && e.Objection == event.ObjectionProcessing:
 		w.raise(key{tenant, processingRevocation, ""}, e.OccurredAt)
-	case e.Kind == consent.ObjectionLifted, e.Kind == consent.GroundsRecorded:
+	case e.Kind == event.ObjectionLifted, e.Kind == event.GroundsRecorded:
 		w.raise(key{tenant, otherRevocation, ""}, e.OccurredAt)
 	}
 }
 
-func classOfConsent(e *consent.Event) class {
+func classOfConsent(e *event.Event) class {
 	switch {
 	case e.Undated && !mayLimitTCStringConsent(e):
 		return undatedConsent
-	case e.IsStringConsent():
+	case rules.IsStringConsent(e):
 		return stringConsent
 	default:
 		return otherConsent
@@ -82,10 +85,10 @@ func classOfConsent(e *consent.Event) class {
 // doesn't fit a TC string. Decide recognizes a consent from a TC string by those dates. Since e's
 // dates also apply to an earlier consent, they could make one from a TC string count as an ordinary
 // consent.
-func mayLimitTCStringConsent(e *consent.Event) bool {
-	dated := consent.Event{Kind: e.Kind, OccurredAt: e.OccurredAt, Terms: e.Terms}
+func mayLimitTCStringConsent(e *event.Event) bool {
+	dated := event.Event{Kind: e.Kind, OccurredAt: e.OccurredAt, Terms: e.Terms}
 	hasDates := e.Terms.ValidFrom != 0 || e.Terms.ExpiresAt != 0
-	return hasDates && !dated.IsStringConsent()
+	return hasDates && !rules.IsStringConsent(&dated)
 }
 
 func (w *Watermarks) raise(k key, at consent.Time) {
@@ -94,9 +97,9 @@ func (w *Watermarks) raise(k key, at consent.Time) {
 	w.latest[k] = max(w.latest[k], at)
 }
 
-// Last implements consent.Overrides.
+// Last implements backend.Overrides.
 func (w *Watermarks) Last(
-	t *consent.Tenant, optOut consent.EventKind, p *consent.Permission,
+	t *policy.Tenant, optOut event.Kind, p *policy.Permission,
 ) consent.Time {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
@@ -108,7 +111,7 @@ func (w *Watermarks) Last(
 	include(otherRevocation, "")
 
 	// Revoking an objection to processing doesn't revoke the objection to marketing.
-	isObjection := optOut == consent.Objected
+	isObjection := optOut == event.Objected
 	objectsToMarketing := isObjection && (p.DirectMarketing || p.ProfilingForMarketing)
 	if !objectsToMarketing {
 		include(processingRevocation, "")
@@ -137,8 +140,8 @@ func (w *Watermarks) Last(
 // optOutApplies reports whether an opt-out from the first permission may deny p. It may if they are
 // the same permission, or if both are advertising to the same address and p can be sent without
 // consent.
-func optOutApplies(optedOut, p *consent.Permission) bool {
-	isOptedOut := func(s consent.ScopeID) bool {
+func optOutApplies(optedOut, p *policy.Permission) bool {
+	isOptedOut := func(s policy.ScopeID) bool {
 		return s.ID == optedOut.ID || s.ID == optedOut.PurposeID
 	}
 	return p.ID == optedOut.ID || slices.ContainsFunc(p.SameAddress, isOptedOut)
@@ -146,4 +149,4 @@ func optOutApplies(optedOut, p *consent.Permission) bool {
 
 // gpcOverridesTCStrings reports whether Global Privacy Control denies a permission despite the
 // consent in a later TC string.
-func gpcOverridesTCStrings(p *consent.Permission) bool { return p.HonoursGPC && p.TCF != 0 }
+func gpcOverridesTCStrings(p *policy.Permission) bool { return p.HonoursGPC && p.TCF != 0 }

@@ -6,11 +6,14 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
 
-const policy = `
+const document = `
 tcf: {vendor: 755, consent: [1, 3, 4], interest: [7]}
 channels: {eu: web, us: web}
 purposes:
@@ -50,9 +53,9 @@ var (
 	replay = first + 1000
 )
 
-func newTenant(t *testing.T) *consent.Tenant {
+func newTenant(t *testing.T) *policy.Tenant {
 	t.Helper()
-	parsed, err := consent.ParsePolicy([]byte(policy))
+	parsed, err := rules.ParsePolicy([]byte(document))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,27 +63,27 @@ func newTenant(t *testing.T) *consent.Tenant {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &consent.Tenant{Name: "shop", Number: 1, Names: names, Policy: bound}
+	return &policy.Tenant{Name: "shop", Number: 1, Names: names, Policy: bound}
 }
 
-func eventOf(kind consent.EventKind, at consent.Time, permission string) consent.Event {
-	return consent.Event{
-		Kind: kind, OccurredAt: at, Scope: consent.Scope{Permissions: []string{permission}},
-		Evidence: consent.Evidence{
-			NoticeVersion: 1, Method: consent.MethodWebForm, Source: "shop",
+func eventOf(kind event.Kind, at consent.Time, permission string) event.Event {
+	return event.Event{
+		Kind: kind, OccurredAt: at, Scope: event.Scope{Permissions: []string{permission}},
+		Evidence: event.Evidence{
+			NoticeVersion: 1, Method: event.MethodWebForm, Source: "shop",
 			Reference: fmt.Sprint("forms/", at),
 		},
 	}
 }
 
-func stringConsentOf(at consent.Time, permission string) consent.Event {
-	e := eventOf(consent.Granted, at, permission)
+func stringConsentOf(at consent.Time, permission string) event.Event {
+	e := eventOf(event.Granted, at, permission)
 	e.Terms.ExpiresAt = consent.TimeOf(at.Std().Truncate(24*time.Hour).AddDate(0, 13, 0))
 	return e
 }
 
-func revocationOf(kind consent.ObjectionKind, at consent.Time, permission string) consent.Event {
-	e := eventOf(consent.ObjectionLifted, at, permission)
+func revocationOf(kind event.ObjectionKind, at consent.Time, permission string) event.Event {
+	e := eventOf(event.ObjectionLifted, at, permission)
 	e.Objection = kind
 	return e
 }
@@ -88,42 +91,42 @@ func revocationOf(kind consent.ObjectionKind, at consent.Time, permission string
 func TestLast(t *testing.T) {
 	tenant := newTenant(t)
 	at := first + 1
-	undated := eventOf(consent.Granted, at, "ads/eu")
+	undated := eventOf(event.Granted, at, "ads/eu")
 	undated.Undated = true
-	undatedOffers := eventOf(consent.Granted, at, "offers/us")
+	undatedOffers := eventOf(event.Granted, at, "offers/us")
 	undatedOffers.Undated = true
 	undatedString := stringConsentOf(at, "ads/eu")
 	undatedString.Undated = true
 	undatedWithEnd := undated
 	undatedWithEnd.Terms.ExpiresAt = replay + 1000
-	attributes := consent.Event{Kind: consent.AttributesSet, OccurredAt: at}
+	attributes := event.Event{Kind: event.AttributesSet, OccurredAt: at}
 
 	for _, tt := range []struct {
 		name               string
 		tenant             string
-		event              consent.Event
+		event              event.Event
 		refusal, objection bool // whether the event may override each opt-out of ads/eu
 	}{
-		{"consent", "shop", eventOf(consent.Granted, at, "ads/eu"), true, true},
-		{"same address", "shop", eventOf(consent.Granted, at, "offers/us"), true, true},
+		{"consent", "shop", eventOf(event.Granted, at, "ads/eu"), true, true},
+		{"same address", "shop", eventOf(event.Granted, at, "offers/us"), true, true},
 		{"undated at the same address", "shop", undatedOffers, true, true},
-		{"revocation", "shop", revocationOf(consent.ObjectionUnclear, at, "ads"), true, true},
+		{"revocation", "shop", revocationOf(event.ObjectionUnclear, at, "ads"), true, true},
 		{"string", "shop", stringConsentOf(at, "ads/eu"), true, false},
-		{"processing", "shop", revocationOf(consent.ObjectionProcessing, at, "ads"), true, false},
-		{"other tenant", "bank", eventOf(consent.Granted, at, "ads/eu"), false, false},
-		{"newsletter", "shop", eventOf(consent.Granted, at, "newsletter/email"), false, false},
+		{"processing", "shop", revocationOf(event.ObjectionProcessing, at, "ads"), true, false},
+		{"other tenant", "bank", eventOf(event.Granted, at, "ads/eu"), false, false},
+		{"newsletter", "shop", eventOf(event.Granted, at, "newsletter/email"), false, false},
 		{"undated", "shop", undated, false, false},
 		{"undated string", "shop", undatedString, false, false},
 		{"undated with an end", "shop", undatedWithEnd, true, true},
-		{"confirmation", "shop", eventOf(consent.Confirmed, at, "ads/eu"), false, false},
+		{"confirmation", "shop", eventOf(event.Confirmed, at, "ads/eu"), false, false},
 		{"attributes", "shop", attributes, false, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			w := New(first)
 			w.Observe(tt.tenant, &tt.event)
 
-			optOuts := map[consent.EventKind]bool{
-				consent.Refused: tt.refusal, consent.Objected: tt.objection,
+			optOuts := map[event.Kind]bool{
+				event.Refused: tt.refusal, event.Objected: tt.objection,
 			}
 			for optOut, overrides := range optOuts {
 				want := first
@@ -138,48 +141,48 @@ func TestLast(t *testing.T) {
 	}
 }
 
-func drawEvent(t *rapid.T, tenant *consent.Tenant) consent.Event {
+func drawEvent(t *rapid.T, tenant *policy.Tenant) event.Event {
 	at := first + consent.Time(rapid.IntRange(-3, 6).Draw(t, "offset"))
 	number := rapid.IntRange(0, len(tenant.Policy.Permissions)-1).Draw(t, "permission")
 	permission := tenant.Policy.Permissions[number].Name
-	objection := consent.ObjectionKind(rapid.IntRange(0, 3).Draw(t, "objection"))
-	undated := eventOf(consent.Granted, at, permission)
+	objection := event.ObjectionKind(rapid.IntRange(0, 3).Draw(t, "objection"))
+	undated := eventOf(event.Granted, at, permission)
 	undated.Undated = true
 	undatedString := stringConsentOf(at, permission)
 	undatedString.Undated = true
 	undatedWithEnd := undated
 	undatedWithEnd.Terms.ExpiresAt = replay + 1000
 
-	return rapid.SampledFrom([]consent.Event{
-		eventOf(consent.Granted, at, permission),
+	return rapid.SampledFrom([]event.Event{
+		eventOf(event.Granted, at, permission),
 		stringConsentOf(at, permission),
 		revocationOf(objection, at, permission),
 		undated,
 		undatedString,
 		undatedWithEnd,
-		eventOf(consent.Requested, at, permission),
-		eventOf(consent.Confirmed, at, permission),
-		eventOf(consent.EvidenceAdded, at, permission),
-		eventOf(consent.GroundsRecorded, at, permission),
-		eventOf(consent.Deliverable, at, permission),
-		{Kind: consent.Unsuppressed, OccurredAt: at},
-		{Kind: consent.Unrestricted, OccurredAt: at},
-		{Kind: consent.AttributesSet, OccurredAt: at, Attributes: consent.Attributes{
-			Relationship: consent.RelationshipCustomer, AddressFromSale: new(true),
+		eventOf(event.Requested, at, permission),
+		eventOf(event.Confirmed, at, permission),
+		eventOf(event.EvidenceAdded, at, permission),
+		eventOf(event.GroundsRecorded, at, permission),
+		eventOf(event.Deliverable, at, permission),
+		{Kind: event.Unsuppressed, OccurredAt: at},
+		{Kind: event.Unrestricted, OccurredAt: at},
+		{Kind: event.AttributesSet, OccurredAt: at, Attributes: event.Attributes{
+			Relationship: event.RelationshipCustomer, AddressFromSale: new(true),
 		}},
 	}).Draw(t, "event")
 }
 
 // signalEvents returns the opt-outs that RecordSignal writes for a permission.
-func signalEvents(optOut consent.EventKind, at consent.Time, permission string) []consent.Event {
+func signalEvents(optOut event.Kind, at consent.Time, permission string) []event.Event {
 	e := eventOf(optOut, at, permission)
-	if optOut == consent.Refused {
-		return []consent.Event{e}
+	if optOut == event.Refused {
+		return []event.Event{e}
 	}
 
 	profiling := e
-	profiling.Objection = consent.ObjectionProfiling
-	return []consent.Event{profiling, e}
+	profiling.Objection = event.ObjectionProfiling
+	return []event.Event{profiling, e}
 }
 
 // TestSkippedReplayDeniesNoLess checks the watermarks against Decide, for a customer id combined
@@ -187,12 +190,12 @@ func signalEvents(optOut consent.EventKind, at consent.Time, permission string) 
 // deny everything that it would deny after the renewal.
 func TestSkippedReplayDeniesNoLess(t *testing.T) {
 	tenant := newTenant(t)
-	fold := consent.FoldContext{Tenant: tenant.Number, Names: tenant.Names}
-	optOuts := []consent.EventKind{consent.Refused, consent.Objected}
+	fold := rules.FoldContext{Tenant: tenant.Number, Names: tenant.Names}
+	optOuts := []event.Kind{event.Refused, event.Objected}
 
 	testrapid.Check(t, func(t *rapid.T) {
 		w := New(0)
-		var customer []consent.Event
+		var customer []event.Event
 		for range rapid.IntRange(1, 4).Draw(t, "events") {
 			e := drawEvent(t, tenant)
 			customer = append(customer, e)
@@ -200,11 +203,11 @@ func TestSkippedReplayDeniesNoLess(t *testing.T) {
 		}
 
 		optOut := rapid.SampledFrom(optOuts).Draw(t, "opt-out")
-		var skipped, renewed []consent.Event
+		var skipped, renewed []event.Event
 		for i := range tenant.Policy.Permissions {
 			p := &tenant.Policy.Permissions[i]
 			isInSignal := p.HonoursGPC
-			if optOut == consent.Refused {
+			if optOut == event.Refused {
 				isInSignal = p.TCF != 0
 			}
 			if !isInSignal {
@@ -218,10 +221,10 @@ func TestSkippedReplayDeniesNoLess(t *testing.T) {
 			renewed = append(renewed, signalEvents(optOut, replay, p.Name)...)
 		}
 
-		allows := func(p *consent.Permission, cookie []consent.Event) bool {
-			record := consent.FoldHistory(customer, fold).
-				WithDenialsOf(consent.FoldHistory(cookie, fold), tenant)
-			return consent.Decide(p, record, consent.Question{}, replay+1).Allowed
+		allows := func(p *policy.Permission, cookie []event.Event) bool {
+			record := rules.FoldHistory(customer, fold).
+				WithDenialsOf(rules.FoldHistory(cookie, fold), tenant)
+			return rules.Decide(p, record, rules.Question{}, replay+1).Allowed
 		}
 		for i := range tenant.Policy.Permissions {
 			if p := &tenant.Policy.Permissions[i]; allows(p, skipped) && !allows(p, renewed) {

@@ -24,7 +24,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/version"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
@@ -50,7 +50,7 @@ type Notes struct {
 
 // memberFacts is a member's persisted metadata, taken from its last report or its stop notice.
 type memberFacts struct {
-	rules   consent.Rules
+	rules   version.Rules
 	version string
 	address string // peer address; empty if saved by an early release
 	start   string // start ids from datadir.Dir.Start; empty if unknown
@@ -86,7 +86,7 @@ func (n *Notes) Record(of raftconf.Peer, report *peerv1.ReportResponse) {
 func (n *Notes) recordFacts(of raftconf.Peer, report *peerv1.ReportResponse) (changed bool) {
 	before := n.reported[of.ID]
 	now := memberFacts{
-		rules:   consent.Rules(report.GetRules()),
+		rules:   version.Rules(report.GetRules()),
 		version: report.GetVersion(),
 		address: of.Address,
 		start:   before.start, // start ids are updated only by NoteStart
@@ -225,7 +225,7 @@ func (n *Notes) merge(note *peerv1.StoppedMember) (changed bool) {
 	// Take the rules version from the notice, in case the member never sent a report. Never lower
 	// it, because the notice may predate an upgrade.
 	facts := n.reported[id]
-	if rules := consent.Rules(note.GetRules()); rules > facts.rules {
+	if rules := version.Rules(note.GetRules()); rules > facts.rules {
 		facts.rules = rules
 		facts.version = note.GetVersion()
 		n.reported[id] = facts
@@ -430,7 +430,7 @@ func (n *Notes) Peers(inLog []raft.Server) (peers []raftconf.Peer) {
 }
 
 // RulesOf returns a member's rules version from its last report or stop notice, if there is one.
-func (n *Notes) RulesOf(id string) (consent.Rules, bool) {
+func (n *Notes) RulesOf(id string) (version.Rules, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	facts, found := n.reported[id]
@@ -439,7 +439,7 @@ func (n *Notes) RulesOf(id string) (consent.Rules, bool) {
 
 // OlderThan returns a sorted description of each member that may not support rules. It is called
 // for each write.
-func (n *Notes) OlderThan(rules consent.Rules, members []raft.Server) (reasons []string) {
+func (n *Notes) OlderThan(rules version.Rules, members []raft.Server) (reasons []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
@@ -452,8 +452,8 @@ func (n *Notes) OlderThan(rules consent.Rules, members []raft.Server) (reasons [
 		case !found:
 			reasons = append(reasons, id+" hasn't reported its version")
 		case facts.rules < rules:
-			version := cmp.Or(facts.version, "(older version)")
-			reasons = append(reasons, fmt.Sprintf("%s runs consentd %s", id, version))
+			number := cmp.Or(facts.version, "(older version)")
+			reasons = append(reasons, fmt.Sprintf("%s runs consentd %s", id, number))
 		}
 	}
 	slices.Sort(reasons)

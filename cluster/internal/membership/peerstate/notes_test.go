@@ -10,8 +10,8 @@ import (
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/durable"
+	"github.com/consentd/consentd/internal/rules/version"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/google/go-cmp/cmp"
@@ -32,10 +32,10 @@ func newTestNotes(tb testing.TB, nodeID string) *Notes {
 // readByRelease parses the peer state file as releases up to commit d1179e6f do.
 func readByRelease(lines string) (read string) {
 	for line := range strings.Lines(lines) {
-		var id, version string
-		var rules consent.Rules
-		if n, _ := fmt.Sscanf(line, "%s %d %q", &id, &rules, &version); n == 3 {
-			read += fmt.Sprintf("%s %d %q;", id, rules, version)
+		var id, number string
+		var rules version.Rules
+		if n, _ := fmt.Sscanf(line, "%s %d %q", &id, &rules, &number); n == 3 {
+			read += fmt.Sprintf("%s %d %q;", id, rules, number)
 		}
 	}
 	return read
@@ -47,9 +47,9 @@ func TestMemberNotes(t *testing.T) {
 		t.Errorf("Open() without a file: reported = %v, stopped = %v, want both empty",
 			notes.reported, notes.stopped)
 	}
-	for id, version := range map[string]string{"n1": "v0.2.0", "n-2": `devel "x" (a b)`, "stopped": ""} {
+	for id, number := range map[string]string{"n1": "v0.2.0", "n-2": `devel "x" (a b)`, "stopped": ""} {
 		notes.Record(raftconf.Peer{ID: id, Address: id + ":7435"}, &peerv1.ReportResponse{
-			Rules: uint32(consent.SecondRules), Version: version,
+			Rules: uint32(version.SecondRules), Version: number,
 		})
 	}
 	notes.update("n1", func(note *peerv1.StoppedMember) {

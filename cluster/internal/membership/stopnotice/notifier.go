@@ -29,6 +29,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/rules/version"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
@@ -59,7 +60,7 @@ type Options struct {
 	Now    func() time.Time
 
 	Version string        // the consentd version
-	Rules   consent.Rules // the newest rules version that this replica accepts
+	Rules   version.Rules // the newest rules version that this replica accepts
 
 	// The following fields are used to build the recovery commands in error messages.
 	Address      raft.ServerAddress // this replica's peer address

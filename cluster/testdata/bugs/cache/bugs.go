@@ -4,6 +4,7 @@ import (
 	"maps"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 func (s *snapshot) isValid(e entry, k key) bool {
@@ -18,7 +19,7 @@ func (s *snapshot) isValid(e entry, k key) bool {
 	}
 }
 
-func (c *Cache) Advance(position uint64, buckets []uint32, tenants []*consent.Tenant) {
+func (c *Cache) Advance(position uint64, buckets []uint32, tenants []*policy.Tenant) {
 	previous := c.snapshot.Load()
 	switch {
 	case position <= previous.revision().Index:
@@ -44,7 +45,7 @@ func (c *Cache) Advance(position uint64, buckets []uint32, tenants []*consent.Te
 	c.soundAdvance(position, buckets, tenants)
 }
 
-func (c *Cache) Reset(at consent.Revision, tenants map[string]*consent.Tenant) {
+func (c *Cache) Reset(at consent.Revision, tenants map[string]*policy.Tenant) {
 	previous := c.snapshot.Load()
 	c.soundReset(at, tenants)
 
@@ -53,7 +54,7 @@ func (c *Cache) Reset(at consent.Revision, tenants map[string]*consent.Tenant) {
 	}
 }
 
-func (c *Cache) lookup(tenant *consent.Tenant, k key) (*snapshot, entry) {
+func (c *Cache) lookup(tenant *policy.Tenant, k key) (*snapshot, entry) {
 	if deliberate("answer from the front without judging") {
 		snap := c.snapshot.Load()
 		if hot := c.l1.get(k); hot.first != nil && snap.revision().Epoch == tenant.Epoch {

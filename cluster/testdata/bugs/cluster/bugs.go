@@ -6,15 +6,16 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/hashicorp/raft"
 )
 
-func (n *Node) View(ctx context.Context, want consent.Consistency) (consent.View, error) {
+func (n *Node) View(ctx context.Context, want consent.Consistency) (backend.View, error) {
 	view, err := n.soundView(ctx, want)
 
 	lacksProof := errors.Is(err, consent.ErrNotReady) && want == (consent.Consistency{})
 	if deliberate("answer before the first proof") && lacksProof {
-		return consent.View{
+		return backend.View{
 			Head:      n.store.Head(),
 			FreshAsOf: n.options.Now(),
 			Bound:     n.stalenessBound(),

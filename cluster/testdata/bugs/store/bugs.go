@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 )
 
 func (s *Store) isApplied(index uint64) bool {
@@ -18,7 +19,7 @@ func (st *state) timesOf(entry *decodedEntry) (EntryTimes, error) {
 	return times, err
 }
 
-func (txn *entryTxn) findOutcome(id consent.RequestID) (_ outcome, found bool) {
+func (txn *entryTxn) findOutcome(id backend.RequestID) (_ outcome, found bool) {
 	if deliberate("forget request ids") {
 		return outcome{}, false
 	}
@@ -32,7 +33,7 @@ func (c *changeLog) record(index uint64, tenant uint32, key Key) {
 	c.soundRecord(index, tenant, key)
 }
 
-func (s *Store) Fill(key Key) consent.FillResult {
+func (s *Store) Fill(key Key) backend.FillResult {
 	result := s.soundFill(key)
 	if deliberate("take a fill's position late") {
 		deliberatePause()

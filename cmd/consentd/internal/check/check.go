@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/ignoredsignals"
+	"github.com/consentd/consentd/internal/rules"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/spf13/cobra"
@@ -284,7 +285,7 @@ func (out *Output) describeUnknownPermissions(ctx context.Context, c *cli.Contex
 // decision, but the server returned no such event.
 func lacksEvent(d decisionOutput) bool {
 	reason := consent.Reason(d.details.GetAnswer().GetReason())
-	needsEvent := reason.Events() != nil && reason != consent.ReasonNoConsent
+	needsEvent := rules.ReasonEvents(reason) != nil && reason != consent.ReasonNoConsent
 	return needsEvent && len(d.details.GetDecidedBy()) == 0
 }
 

@@ -13,6 +13,8 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -182,12 +184,12 @@ func (d *decisionOutput) printSignals(w io.Writer) {
 // printEvents prints the events that decided the answer.
 func (d *decisionOutput) printEvents(w io.Writer) {
 	for _, decided := range d.details.GetDecidedBy() {
-		event := decided.GetEvent()
-		text := cli.NameOf(event.GetKind())
-		if scope := cli.EventScope(event); scope != "-" {
+		ev := decided.GetEvent()
+		text := cli.NameOf(ev.GetKind())
+		if scope := cli.EventScope(ev); scope != "-" {
 			text += " " + scope
 		}
-		text += fmt.Sprintf(" at %s %s", cli.TimeCell(event.GetOccurredAt()),
+		text += fmt.Sprintf(" at %s %s", cli.TimeCell(ev.GetOccurredAt()),
 			cli.EventDetails(recordedEvent(decided)))
 		fmt.Fprintf(w, "  Event: %s\n", strings.TrimSpace(text))
 	}
@@ -249,8 +251,8 @@ func (d *decisionOutput) idsLabel() string {
 
 	// The summary sentence doesn't mention this event, so the label describes it.
 	other := d.byOthers[0]
-	if event := other.GetEvent(); event.GetAttributes().GetCountry() != "" {
-		day := event.GetOccurredAt().AsTime().Format("2 Jan 2006")
+	if ev := other.GetEvent(); ev.GetAttributes().GetCountry() != "" {
+		day := ev.GetOccurredAt().AsTime().Format("2 Jan 2006")
 		return fmt.Sprintf("Recorded on %s (%s) under", day, cli.EventDetails(recordedEvent(other)))
 	}
 	return "An opt-out that also applies is recorded under"
@@ -294,30 +296,30 @@ func (d *decisionOutput) countrySuffix() string {
 
 // withEvent adds the date, source and proof of the deciding event to the summary sentence.
 func (d *decisionOutput) withEvent(text string) string {
-	event := d.decidingEvent()
-	if event == nil {
+	ev := d.decidingEvent()
+	if ev == nil {
 		return text
 	}
-	evidence := event.GetEvidence()
+	evidence := ev.GetEvidence()
 	for _, later := range d.details.GetDecidedBy() {
 		if later.GetEvent().GetKind() == consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED &&
-			event.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED &&
+			ev.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED &&
 			evidence.GetMethod() == consentv1.Method_METHOD_UNSPECIFIED {
 			evidence = later.GetEvent().GetEvidence()
 		}
 	}
-	when := event.GetOccurredAt().AsTime().Format("2 Jan 2006, 15:04 UTC")
+	when := ev.GetOccurredAt().AsTime().Format("2 Jan 2006, 15:04 UTC")
 	if proof := evidenceText(evidence); proof != "" {
 		when += " (" + proof + ")"
 	}
 	noun := map[consentv1.EventKind]string{
 		consentv1.EventKind_EVENT_KIND_GRANTED:   "the consent",
 		consentv1.EventKind_EVENT_KIND_REQUESTED: "the consent request",
-	}[event.GetKind()]
+	}[ev.GetKind()]
 	switch {
 	case noun != "" && strings.Contains(text, noun):
 		return strings.Replace(text, noun, noun+" of "+when, 1)
-	case event.GetKind() == consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET:
+	case ev.GetKind() == consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET:
 		return text + "; attributes recorded on " + when
 	}
 	return text + " on " + when
@@ -388,17 +390,17 @@ func (d *decisionOutput) decidingEvent() *consentv1.Event {
 		return nil
 	}
 	reason := consent.Reason(d.details.GetAnswer().GetReason())
-	kinds := reason.Events()
+	kinds := rules.ReasonEvents(reason)
 	if kinds == nil {
-		kinds = []consent.EventKind{consent.AttributesSet}
+		kinds = []event.Kind{event.AttributesSet}
 	}
 	for _, kind := range kinds {
 		for _, decided := range slices.Backward(d.details.GetDecidedBy()) {
-			event := people.EventOf(decided.GetEvent())
+			ev := people.EventOf(decided.GetEvent())
 			// The only event that can explain NO_CONSENT is a refusal of other advertising to the
 			// same address, so skip events about this permission itself.
-			isOther := reason == consent.ReasonNoConsent && event.Covers(d.Permission)
-			if event.Kind == kind && !isOther {
+			isOther := reason == consent.ReasonNoConsent && ev.Covers(d.Permission)
+			if ev.Kind == kind && !isOther {
 				return decided.GetEvent()
 			}
 		}

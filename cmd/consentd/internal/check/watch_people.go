@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/lists"
 )
 
@@ -19,7 +19,7 @@ type watchPerson struct {
 
 // personKey returns the same key for all spellings of an id.
 func personKey(subject string) string {
-	key, _ := consent.NormalizeSubject(consent.RestoreSubject(subject), false)
+	key, _ := subjectid.Normalize(subjectid.Restored(subject), false)
 	return key
 }
 

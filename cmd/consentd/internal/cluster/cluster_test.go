@@ -9,6 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/rules/version"
+	"github.com/consentd/consentd/internal/test/clitest"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -18,11 +22,6 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
-
-	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/test/clitest"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // fakeCluster records the last request and returns fixed responses.
@@ -111,7 +110,7 @@ func TestClusterStatus(t *testing.T) {
 			{Name: "shop-web", RequestsPerSecond: 1520.4}, {Name: "dpo", RequestsPerSecond: 0.1},
 		},
 		CheckP99: durationpb.New(250 * time.Microsecond), RestorePercent: proto.Uint32(41),
-		Rules: uint32(consent.FifthRules), Warnings: []string{"n1: scheduled backup failed"},
+		Rules: uint32(version.FifthRules), Warnings: []string{"n1: scheduled backup failed"},
 		Members: []*consentv1.Member{
 			{
 				Id: "n1", Address: "10.0.0.1:7435", Role: consentv1.MemberRole_MEMBER_ROLE_LEADER,

@@ -8,8 +8,9 @@ import (
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/policydiff"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -116,7 +117,7 @@ func policyChanges(ctx context.Context, c *cli.Context, applied *consentv1.Merge
 
 func readPolicy(
 	ctx context.Context, c *cli.Context, tenant string, version int64,
-) (policy *consent.Policy, err error) {
+) (pol *policy.Policy, err error) {
 	err = c.Call(ctx, func(ctx context.Context, server *cli.Connection) error {
 		reply, err := server.Policies.GetPolicy(ctx, &consentv1.GetPolicyRequest{
 			Tenant:  tenant,
@@ -125,10 +126,10 @@ func readPolicy(
 		if err != nil {
 			return err
 		}
-		policy, err = consent.ParsePolicy([]byte(reply.GetPolicy().GetDocument()))
+		pol, err = rules.ParsePolicy([]byte(reply.GetPolicy().GetDocument()))
 		return err
 	})
-	return policy, err
+	return pol, err
 }
 
 func (o *mergeOutput) text(w io.Writer) {

@@ -7,17 +7,17 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-	"google.golang.org/grpc"
-	"pgregory.net/rapid"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/grpc"
+	"pgregory.net/rapid"
 )
 
 // comparison is the JSON output of --compare.
@@ -185,7 +185,7 @@ func TestCompareUnderEveryPolicy(t *testing.T) {
 
 	for name, document := range documents {
 		t.Run(name, func(t *testing.T) {
-			parsed, err := consent.ParsePolicy([]byte(document))
+			parsed, err := rules.ParsePolicy([]byte(document))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -7,14 +7,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/pflag"
-
 	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/consenttable"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/spf13/pflag"
 )
 
 type flags struct {
@@ -181,9 +180,9 @@ func (f *flags) setMethod(name string) error {
 		return err
 	}
 
-	event := consent.Event{Kind: consent.Granted}
-	event.Evidence.Method = consent.Method(method)
-	if event.IsDenial() {
+	ev := event.Event{Kind: event.Granted}
+	ev.Evidence.Method = event.Method(method)
+	if ev.IsDenial() {
 		return fmt.Errorf("%s doesn't produce valid consents: to import only the opt-outs, use "+
 			"--value true=none --value false=no (replace true and false with your table's values)",
 			name)

@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/consenttable"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -18,7 +19,7 @@ import (
 type job struct {
 	cli    *cli.Context
 	server *cli.Connection
-	policy *consent.Policy
+	policy *policy.Policy
 	layout *consenttable.Layout
 	table  *consenttable.Table
 

@@ -4,6 +4,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/consenttable"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // verdict is the result of comparing a person's latest answer with a decision.
@@ -18,7 +19,7 @@ const (
 
 // judge names the table's answer, and compares it with the reason of a decision.
 func judge(
-	p *consent.Permission, l *consenttable.Latest, r consent.Reason, now consent.Time,
+	p *policy.Permission, l *consenttable.Latest, r consent.Reason, now consent.Time,
 ) (answer string, _ verdict) {
 	switch {
 	case l.Answer == consenttable.None:
@@ -45,7 +46,7 @@ func agreesIf(condition bool) verdict {
 
 // judgeYes accepts a denial only if the age in the table explains it. EXPIRED alone doesn't,
 // because it may refer to an older consent whose renewal was lost.
-func judgeYes(p *consent.Permission, r consent.Reason, age consent.Time) verdict {
+func judgeYes(p *policy.Permission, r consent.Reason, age consent.Time) verdict {
 	mayBeDeleted := r == consent.ReasonNoConsent && age >= retention.PeriodOf(p, false)
 	if mayBeDeleted || (r == consent.ReasonExpired && isTooOld(p, age)) {
 		return expired
@@ -54,13 +55,13 @@ func judgeYes(p *consent.Permission, r consent.Reason, age consent.Time) verdict
 }
 
 // isTooOld reports whether a consent has outlived the policy's expires_after.
-func isTooOld(p *consent.Permission, age consent.Time) bool {
+func isTooOld(p *policy.Permission, age consent.Time) bool {
 	return p.ExpiresAfter > 0 && age >= consent.Time(p.ExpiresAfter)
 }
 
 // judgeNo requires more than a denial. Without the opt-out, a request with a TC string or for
 // similar goods may be allowed, although the comparison's plain check isn't.
-func judgeNo(p *consent.Permission, r consent.Reason, age consent.Time) verdict {
+func judgeNo(p *policy.Permission, r consent.Reason, age consent.Time) verdict {
 	// A denial has the reason of the first basis, and a basis such as contract ignores opt-outs.
 	reportsOptOuts := len(p.Bases) > 0 && honorsOptOuts(p.Bases[0])
 	mayBeDeleted := age >= retention.PeriodOf(p, true)
@@ -78,7 +79,7 @@ func judgeNo(p *consent.Permission, r consent.Reason, age consent.Time) verdict 
 
 // hidesOptOut reports whether a reason's rule precedes the rule for withdrawals. Every later rule
 // is reached only if no withdrawal applies.
-func hidesOptOut(p *consent.Permission, r consent.Reason) bool {
+func hidesOptOut(p *policy.Permission, r consent.Reason) bool {
 	switch r {
 	case consent.ReasonErased, consent.ReasonSuppressed, consent.ReasonObjectedMarketing:
 		// These opt-outs don't replace the table's, which has to apply when they end.

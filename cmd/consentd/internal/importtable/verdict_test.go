@@ -6,6 +6,8 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/consenttable"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -27,7 +29,7 @@ func TestEveryReasonIsClassified(t *testing.T) {
 		}
 	}
 
-	var p consent.Permission
+	var p policy.Permission
 	p.Bases = []consent.Basis{consent.BasisConsent}
 	for number, name := range consentv1.Reason_name {
 		want, isListed := classes[strings.TrimPrefix(name, "REASON_")]
@@ -42,7 +44,7 @@ func TestEveryReasonIsClassified(t *testing.T) {
 }
 
 func TestVerdictsByAge(t *testing.T) {
-	policy, err := consent.ParsePolicy([]byte(`tcf: {publisher: true}
+	pol, err := rules.ParsePolicy([]byte(`tcf: {publisher: true}
 purposes:
   endless: {bases: [consent]}
   expiring: {bases: [consent], expires_after: 30d}
@@ -87,7 +89,7 @@ purposes:
 		"lost end date": {"endless", ended, 9, consent.ReasonNoConsent, disagrees},
 	} {
 		tt.latest.At = now - tt.days*day
-		_, got := judge(policy.Permission(tt.permission), &tt.latest, tt.reason, now)
+		_, got := judge(pol.Permission(tt.permission), &tt.latest, tt.reason, now)
 		if got != tt.want {
 			t.Errorf("judge(%s) = %d, want %d", name, got, tt.want)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/consenttable"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // minSampledIDs is the number of opted-out ids below which all of them may simply be new.
@@ -60,7 +61,7 @@ func (j *job) warnExpired(ctx context.Context) error {
 
 	now := consent.TimeOf(time.Now())
 	byTable, byPolicy := map[string]int{}, map[string]int{}
-	err := j.table.EachLatest(ctx, func(p *consent.Permission, batch []consenttable.Latest) error {
+	err := j.table.EachLatest(ctx, func(p *policy.Permission, batch []consenttable.Latest) error {
 		for _, latest := range batch {
 			switch {
 			case latest.Answer != consenttable.Yes:

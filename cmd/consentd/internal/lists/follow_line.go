@@ -12,13 +12,12 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/blocking"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // streamLine is one line of an event stream.
@@ -99,12 +98,12 @@ func readStream(ctx context.Context, in io.Reader, o lists.Options, lines chan<-
 // parseStreamLine reads an event, or an object with a position and an event.
 func parseStreamLine(text []byte, o lists.Options) (line streamLine) {
 	text = bytes.TrimPrefix(text, []byte("\ufeff")) // strip a byte order mark
-	var event []byte
-	line.position, event, line.err = splitStreamLine(text)
-	if line.err != nil || event == nil {
+	var ev []byte
+	line.position, ev, line.err = splitStreamLine(text)
+	if line.err != nil || ev == nil {
 		return line
 	}
-	line.event, line.err = lists.ParseEvent(event, o)
+	line.event, line.err = lists.ParseEvent(ev, o)
 	if line.err != nil {
 		return line
 	}
@@ -114,7 +113,7 @@ func parseStreamLine(text []byte, o lists.Options) (line streamLine) {
 	// the arrival time.
 	known := people.EventOf(line.event)
 	if known.IsDenial() && !known.Undated && known.WithPlausibleTime().OccurredAt == 0 {
-		line.event.OccurredAt = timestamppb.New(consent.MaxTime.Std())
+		line.event.OccurredAt = timestamppb.New(event.MaxTime.Std())
 	}
 	return line
 }
@@ -124,7 +123,7 @@ var errSourceFailed = errors.New("the event producer reported an error")
 
 // splitStreamLine splits an envelope into its position and event. Any other object is returned as a
 // bare event.
-func splitStreamLine(text []byte) (position string, event []byte, err error) {
+func splitStreamLine(text []byte) (position string, ev []byte, err error) {
 	object := json.NewDecoder(bytes.NewReader(text))
 	if start, err := object.Token(); err != nil || start != json.Delim('{') {
 		return "", nil, errors.New("not a JSON object")
@@ -158,7 +157,7 @@ func splitStreamLine(text []byte) (position string, event []byte, err error) {
 				return "", nil, err
 			}
 		case "event":
-			event = value
+			ev = value
 		case "error":
 			return position, nil, sourceError(position, value)
 		default:
@@ -173,7 +172,7 @@ func splitStreamLine(text []byte) (position string, event []byte, err error) {
 	if len(seen) == 0 {
 		return "", nil, errors.New("empty JSON object")
 	}
-	return position, event, nil
+	return position, ev, nil
 }
 
 // sourceError converts an error that the producer reported in the stream. An error with a position
@@ -212,11 +211,11 @@ func positionText(value json.RawMessage) (string, error) {
 }
 
 // onlyAllows reports whether an event can only grant permissions, so that skipping it fails closed.
-func onlyAllows(event *consentv1.Event) bool {
-	switch event.GetKind() {
+func onlyAllows(ev *consentv1.Event) bool {
+	switch ev.GetKind() {
 	case consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, consentv1.EventKind_EVENT_KIND_RETRACTED,
 		consentv1.EventKind_EVENT_KIND_UNLINKED: // these can also revoke permissions
 		return false
 	}
-	return event != nil && event.GetTerms() == nil && people.EventOf(event).MayAllow()
+	return ev != nil && ev.GetTerms() == nil && people.EventOf(ev).MayAllow()
 }

@@ -9,15 +9,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/cobra"
-
 	"github.com/consentd/consentd/audit"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/undo"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/lists/importer"
+	"github.com/spf13/cobra"
 )
 
 type importFlags struct {
@@ -201,9 +200,9 @@ func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 
 	// Tables other than mailing lists are scanned in full before the first write, which requires
 	// rereadable input.
-	_, channel := consent.SplitPermission(f.options.Permission)
-	kind, _ := consent.ParseKind(channel)
-	mayBeData := kind == consent.KindNone || kind == consent.KindWeb || kind == consent.KindApp
+	_, channel := event.SplitPermission(f.options.Permission)
+	kind, _ := event.ParseChannelKind(channel)
+	mayBeData := kind == event.KindNone || kind == event.KindWeb || kind == event.KindApp
 	isMapped := f.options.Format == lists.CSV && f.options.Permission != ""
 	rereads := asks || (isMapped && mayBeData)
 

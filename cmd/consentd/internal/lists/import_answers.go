@@ -16,8 +16,8 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/textfile"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -132,7 +132,7 @@ func (f *listFlags) loadPolicy(ctx context.Context, c *cli.Context) (hasPolicy b
 
 	// Without the policy, opt-outs from other channels use the default channel names.
 	if policy, err := c.Policy(cli.ExtraCall(ctx), 0); err == nil {
-		f.options.Policy, _ = consent.ParsePolicy([]byte(policy.GetDocument()))
+		f.options.Policy, _ = rules.ParsePolicy([]byte(policy.GetDocument()))
 	}
 	return hasPolicy, nil
 }

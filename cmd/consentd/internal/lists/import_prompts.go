@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -117,7 +117,7 @@ func (s *listPrompter) askForOrigin(
 	if o := &s.flags.options; typed == "2" {
 		o.Method = consentv1.Method_METHOD_BOUGHT_LIST
 		o.IgnoreBought = !slices.ContainsFunc(append(slices.Collect(maps.Values(o.ListRows)), o.AllRows),
-			func(kind consentv1.EventKind) bool { return consent.EventKind(kind).IsDenial() })
+			func(kind consentv1.EventKind) bool { return event.Kind(kind).IsDenial() })
 	}
 	return lists.Open(s.paths, s.flags.options)
 }

@@ -9,16 +9,15 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/grpc/status"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/answerdiff"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/lists/importer"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc/status"
 )
 
 const maxListed = 100 // maximum length of ImportOutput.Rejects and ImportOutput.Questions
@@ -324,17 +323,17 @@ func (i *importRun) warnNewProof(ctx context.Context, server *client.Client) {
 		return
 	}
 
-	earlier := map[consent.EventID]string{} // proof references from other imports
+	earlier := map[event.ID]string{} // proof references from other imports
 	for _, e := range history {
-		event := people.EventOf(e.GetEvent())
-		proof := event.Evidence.Reference
-		if event.Evidence.Reference = ""; event.Undated {
-			event.OccurredAt = 0 // from --at
+		ev := people.EventOf(e.GetEvent())
+		proof := ev.Evidence.Reference
+		if ev.Evidence.Reference = ""; ev.Undated {
+			ev.OccurredAt = 0 // from --at
 		}
-		switch before := earlier[event.ID()]; {
+		switch before := earlier[ev.ID()]; {
 		case e.GetImportNumber() == 0:
 		case e.GetImportNumber() != i.out.Number:
-			earlier[event.ID()] = proof
+			earlier[ev.ID()] = proof
 		case before != "":
 			i.cli.Messagef("warning: these consents were already imported with proof %s. A "+
 				"different --proof records a new consent for every person: use the same --proof "+
@@ -598,9 +597,9 @@ func (i *importRun) addUsable(summary *importer.Summary, row *importer.Row) {
 }
 
 // lacksSaleDay reports whether event sets address_from_sale without a sale date.
-func lacksSaleDay(event *consentv1.Event) bool {
-	attributes := event.GetAttributes()
-	return event.GetUndated() && attributes.GetAddressFromSale() && attributes.LastSale == nil
+func lacksSaleDay(ev *consentv1.Event) bool {
+	attributes := ev.GetAttributes()
+	return ev.GetUndated() && attributes.GetAddressFromSale() && attributes.LastSale == nil
 }
 
 // rowReason returns the reason code for a row error.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -52,7 +52,7 @@ func (i *importRun) warnSkippedIDCheck(events []*consentv1.Event) {
 // consent is expected to be a new person.
 func needsRecord(events []*consentv1.Event) bool {
 	isOptOut := func(e *consentv1.Event) bool {
-		return consent.EventKind(e.GetKind()).IsDenial()
+		return event.Kind(e.GetKind()).IsDenial()
 	}
 	isConsent := func(e *consentv1.Event) bool {
 		return e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED

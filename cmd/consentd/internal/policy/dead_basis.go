@@ -5,20 +5,21 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/yamldoc"
 )
 
 // deadBasisWarnings warns about each permission whose legitimate interest is undocumented, because
 // such a basis never allows a use. The parser rejects other unusable bases, but accepts this one
 // for backward compatibility.
-func deadBasisWarnings(policy *consent.Policy, document []byte) (warnings []consent.Fault) {
+func deadBasisWarnings(pol *policy.Policy, document []byte) (warnings []policy.Fault) {
 	root, invalid := yamldoc.Read(document)
 	if invalid != nil {
 		return nil
 	}
 
-	for i := range policy.Permissions {
-		permission := &policy.Permissions[i]
+	for i := range pol.Permissions {
+		permission := &pol.Permissions[i]
 		if !permission.HasBasis(consent.BasisLegitimateInterest) {
 			continue
 		}
@@ -43,14 +44,14 @@ func deadBasisWarnings(policy *consent.Policy, document []byte) (warnings []cons
 }
 
 // locatePermission returns the position of the key that declares a permission.
-func locatePermission(root yamldoc.Node, name string) consent.Fault {
+func locatePermission(root yamldoc.Node, name string) policy.Fault {
 	purpose, channel, hasChannel := strings.Cut(name, "/")
 	keys := []string{"purposes", purpose}
 	if hasChannel {
 		keys = append(keys, "channels", channel)
 	}
 
-	at := consent.Fault{Path: strings.Join(keys, ".")}
+	at := policy.Fault{Path: strings.Join(keys, ".")}
 	node := root.Node
 	for _, key := range keys {
 		pairs, _ := yamldoc.Pairs(node)

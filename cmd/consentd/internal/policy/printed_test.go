@@ -10,12 +10,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/google/go-cmp/cmp"
 )
 
 const checkout = "../../../.."
@@ -186,11 +186,11 @@ func TestStarterPolicy(t *testing.T) {
 	}
 }
 
-func mustParse(t *testing.T, document string) *consent.Policy {
+func mustParse(t *testing.T, document string) *policy.Policy {
 	t.Helper()
-	policy, err := consent.ParsePolicy([]byte(document))
+	pol, err := rules.ParsePolicy([]byte(document))
 	if err != nil {
 		t.Fatalf("ParsePolicy(): %v\n%s", err, document)
 	}
-	return policy
+	return pol
 }

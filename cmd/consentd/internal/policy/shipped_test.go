@@ -11,15 +11,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // The expectations in this file are handwritten rather than derived from the policies, so removing
@@ -381,7 +380,7 @@ func uncomment(lines string) string { return unfilled.ReplaceAllString(lines, "$
 // validPermissions returns the sorted names of a policy's permissions. A warning fails the test.
 func validPermissions(t *testing.T, document string) (names []string) {
 	t.Helper()
-	policy, err := consent.ParsePolicy([]byte(document))
+	policy, err := rules.ParsePolicy([]byte(document))
 	if err != nil {
 		t.Fatalf("ParsePolicy(): %v\n%s", err, document)
 	}

@@ -8,10 +8,11 @@ import (
 	"strings"
 	"text/template"
 
-	"github.com/spf13/cobra"
-
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/spf13/cobra"
 )
 
 var (
@@ -163,8 +164,8 @@ func newPolicyTemplate(countries []string, fallback string) ([]byte, error) {
 
 // addChannels adds one channel per kind, with the legal bases that the selected countries allow.
 func (d *templateData) addChannels() error {
-	for _, kind := range []consent.Kind{consent.KindEmail, consent.KindSMS, consent.KindPhone,
-		consent.KindPost} {
+	for _, kind := range []event.ChannelKind{event.KindEmail, event.KindSMS, event.KindPhone,
+		event.KindPost} {
 		d.Channels = append(d.Channels, templateChannel{Kind: kind.String()})
 	}
 
@@ -173,7 +174,7 @@ func (d *templateData) addChannels() error {
 	if err != nil {
 		return err
 	}
-	policy, err := consent.ParsePolicy(document)
+	policy, err := rules.ParsePolicy(document)
 	if err != nil {
 		return err
 	}

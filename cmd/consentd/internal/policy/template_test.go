@@ -10,6 +10,10 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
@@ -18,21 +22,21 @@ var unfilled = regexp.MustCompile(`(?m)^( *)#(\S)`)
 
 // templateFor returns the parsed policy template for the given countries. If filled is true, all
 // optional settings are uncommented. Any warning fails the test.
-func templateFor(t *testing.T, filled bool, countries ...string) *consent.Policy {
+func templateFor(t *testing.T, filled bool, countries ...string) *policy.Policy {
 	t.Helper()
 	document := clitest.Run(t, "policy", "template", "--country",
 		strings.Join(countries, ",")).Stdout
 	if filled {
 		document = unfilled.ReplaceAllString(document, "$1$2")
 	}
-	policy, err := consent.ParsePolicy([]byte(document))
+	pol, err := rules.ParsePolicy([]byte(document))
 	if err != nil {
 		t.Fatalf("ParsePolicy(template for %v): %v\n%s", countries, err, document)
 	}
-	if warnings := slices.Concat(policy.Warnings, policy.Undecided); len(warnings) > 0 {
+	if warnings := slices.Concat(pol.Warnings, pol.Undecided); len(warnings) > 0 {
 		t.Errorf("ParsePolicy(template for %v) warnings = %v, want none", countries, warnings)
 	}
-	return policy
+	return pol
 }
 
 func TestTemplatesAreValid(t *testing.T) {
@@ -111,16 +115,16 @@ var checkedLines = []struct{ line, source, allowed, denied string }{
 // TestTemplateAllowsCheckedLines evaluates every case in checkedLines, and checks that no country
 // rule allows anything else.
 func TestTemplateAllowsCheckedLines(t *testing.T) {
-	policy := templateFor(t, true, slices.Sorted(maps.Keys(countryLaws()))...)
+	pol := templateFor(t, true, slices.Sorted(maps.Keys(countryLaws()))...)
 	checked := map[string]bool{}
 	for _, tt := range checkedLines {
 		country, channel, _ := strings.Cut(tt.line, " ")
-		line := policy.Permission("newsletter/" + channel).MarketingLaw[[2]byte([]byte(country))]
+		line := pol.Permission("newsletter/" + channel).MarketingLaw[[2]byte([]byte(country))]
 		if line.Source != tt.source {
 			t.Errorf("source of rule %s = %q, want %q", tt.line, line.Source, tt.source)
 		}
 		for _, who := range strings.Split(tt.allowed, ", ") {
-			d := decideFor(t, policy, country, channel, who)
+			d := decideFor(t, pol, country, channel, who)
 			if !d.Allowed {
 				t.Errorf("Decide(%s, %s) = DENY %v, want ALLOW", tt.line, who, d.Reason)
 			}
@@ -131,12 +135,12 @@ func TestTemplateAllowsCheckedLines(t *testing.T) {
 			if !isElsewhere || len(in) != 2 {
 				in, rest = country, who
 			}
-			if d := decideFor(t, policy, in, channel, rest); d.Allowed {
+			if d := decideFor(t, pol, in, channel, rest); d.Allowed {
 				t.Errorf("Decide(%s, %s) = ALLOW with basis %v, want DENY", tt.line, who, d.Basis)
 			}
 		}
 	}
-	for _, permission := range policy.Permissions {
+	for _, permission := range pol.Permissions {
 		for country, line := range permission.MarketingLaw {
 			for i, bases := range []uint16{line.Consumers, line.Businesses} {
 				for b := consent.BasisExistingCustomer; b <= consent.BasisPublicTask; b++ {
@@ -160,27 +164,27 @@ func lineCase(country, channel string, isCompany bool, b consent.Basis) string {
 
 // decideFor returns the newsletter decision on a channel for a person who never consented.
 func decideFor(
-	t *testing.T, policy *consent.Policy, country, channel, who string,
+	t *testing.T, pol *policy.Policy, country, channel, who string,
 ) consent.Decision {
 	t.Helper()
-	bound, names, err := policy.Bind(1, nil)
+	bound, names, err := pol.Bind(1, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	yes, now := true, consent.Time(1_798_000_000_000)
-	about := consent.Attributes{Country: &country}
-	question := consent.Question{SimilarGoods: true}
+	about := event.Attributes{Country: &country}
+	question := rules.Question{SimilarGoods: true}
 	if strings.Contains(who, "company") {
 		about.Business, question.SubjectType = &yes, consent.Business
 	}
 	if strings.Contains(who, "customer") {
-		about.Relationship = consent.RelationshipCustomer
+		about.Relationship = event.RelationshipCustomer
 		about.AddressFromSale, about.OptOutNoticeGiven = &yes, &yes
 	}
-	record := consent.FoldHistory([]consent.Event{{
-		Kind: consent.AttributesSet, OccurredAt: now - 1, Attributes: about,
-	}}, consent.FoldContext{Tenant: 1, Names: names, Index: 1, Rules: consent.NewestRules})
-	return consent.Decide(bound.Permission("newsletter/"+channel), record, question, now)
+	record := rules.FoldHistory([]event.Event{{
+		Kind: event.AttributesSet, OccurredAt: now - 1, Attributes: about,
+	}}, rules.FoldContext{Tenant: 1, Names: names, Index: 1, Rules: version.NewestRules})
+	return rules.Decide(bound.Permission("newsletter/"+channel), record, question, now)
 }
 
 // TestTemplateCountries checks the --country and --default flags of policy template.
@@ -222,39 +226,39 @@ func TestTemplateCountries(t *testing.T) {
 func TestPresets(t *testing.T) {
 	for _, name := range presetNames {
 		document := clitest.Run(t, "policy", "template", "--for", name).Stdout
-		policy, err := consent.ParsePolicy([]byte(document))
+		pol, err := rules.ParsePolicy([]byte(document))
 		if err != nil {
 			t.Fatalf("ParsePolicy(preset %s): %v\n%s", name, err, document)
 		}
-		if warnings := slices.Concat(policy.Warnings, policy.Undecided); len(warnings) > 0 {
+		if warnings := slices.Concat(pol.Warnings, pol.Undecided); len(warnings) > 0 {
 			t.Errorf("ParsePolicy(preset %s) warnings = %v, want none", name, warnings)
 		}
-		bound, names, err := policy.Bind(1, nil)
+		bound, names, err := pol.Bind(1, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		const now consent.Time = 1_798_000_000_000
 		for i := range bound.Permissions {
 			p := &bound.Permissions[i]
-			scope := consent.Scope{Permissions: []string{p.Name}}
-			proof := consent.Evidence{
-				Method: consent.MethodEmail, Source: "shop", Reference: "forms/1",
+			scope := event.Scope{Permissions: []string{p.Name}}
+			proof := event.Evidence{
+				Method: event.MethodEmail, Source: "shop", Reference: "forms/1",
 			}
-			agreed, active := []consent.Event{
-				{Kind: consent.Granted, OccurredAt: now - 2, Scope: scope, Evidence: proof},
-				{Kind: consent.Confirmed, OccurredAt: now - 1, Scope: scope, Evidence: proof},
+			agreed, active := []event.Event{
+				{Kind: event.Granted, OccurredAt: now - 2, Scope: scope, Evidence: proof},
+				{Kind: event.Confirmed, OccurredAt: now - 1, Scope: scope, Evidence: proof},
 			}, true
 			if p.Bases[0] == consent.BasisContract {
-				agreed = []consent.Event{{
-					Kind: consent.AttributesSet, OccurredAt: now - 1,
-					Attributes: consent.Attributes{ContractActive: &active},
+				agreed = []event.Event{{
+					Kind: event.AttributesSet, OccurredAt: now - 1,
+					Attributes: event.Attributes{ContractActive: &active},
 				}}
 			}
-			folding := consent.FoldContext{
-				Tenant: 1, Names: names, Index: 1, Rules: consent.NewestRules,
+			folding := rules.FoldContext{
+				Tenant: 1, Names: names, Index: 1, Rules: version.NewestRules,
 			}
-			for _, history := range [][]consent.Event{nil, agreed} {
-				d := consent.Decide(p, consent.FoldHistory(history, folding), consent.Question{}, now)
+			for _, history := range [][]event.Event{nil, agreed} {
+				d := rules.Decide(p, rules.FoldHistory(history, folding), rules.Question{}, now)
 				if d.Allowed != (history != nil) {
 					t.Errorf("preset %s: Decide(%s).Allowed with history %v = %t, want %t: %+v",
 						name, p.Name, history, d.Allowed, history != nil, d)

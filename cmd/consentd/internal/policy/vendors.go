@@ -7,14 +7,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/fileowner"
 	"github.com/consentd/consentd/internal/gvl"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/vendorlines"
 	"github.com/consentd/consentd/tcf"
+	"github.com/spf13/cobra"
 )
 
 const downloadAdvice = "download https://vendor-list.consensu.org/v3/vendor-list.json"
@@ -162,7 +161,7 @@ func describeUpdateError(path string, err error) error {
 			"tcf: {vendor: 755, consent: [1, 3, 4]}, or tcf: {publisher: true}", path, err)
 	}
 
-	invalid, found := errors.AsType[*consent.PolicyError](err)
+	invalid, found := errors.AsType[*policy.Error](err)
 	if !found {
 		return fmt.Errorf("%s wasn't changed: %w", path, err)
 	}

@@ -9,15 +9,15 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/suggest"
 	"github.com/consentd/consentd/internal/yamldoc"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 // testsPerReplica bounds the memory of a large file, since each test has a copy of the policy.
@@ -30,9 +30,9 @@ type runner struct {
 	report   report
 }
 
-// policy is a parsed policy file.
-type policy struct {
-	*consent.Policy
+// policyFile is a parsed policy file.
+type policyFile struct {
+	*policy.Policy
 	path        string
 	document    []byte
 	permissions []string
@@ -91,8 +91,8 @@ func (r *runner) read(path string) ([]byte, error) {
 }
 
 // loadPolicy returns the policy of a file in dir, or records why there is none.
-func (r *runner) loadPolicy(f *file, dir string) *policy {
-	p := &policy{path: f.policy.Value}
+func (r *runner) loadPolicy(f *file, dir string) *policyFile {
+	p := &policyFile{path: f.policy.Value}
 	if !filepath.IsAbs(p.path) {
 		p.path = filepath.Join(dir, p.path)
 	}
@@ -102,9 +102,9 @@ func (r *runner) loadPolicy(f *file, dir string) *policy {
 		f.Add(f.policy, "%v (the path is relative to the test file)", err)
 		return nil
 	}
-	if p.Policy, err = consent.ParsePolicy(p.document); err != nil {
+	if p.Policy, err = rules.ParsePolicy(p.document); err != nil {
 		f.Add(f.policy, "%s is invalid", p.path)
-		if invalid, found := errors.AsType[*consent.PolicyError](err); found {
+		if invalid, found := errors.AsType[*policy.Error](err); found {
 			for _, fault := range cli.FaultOutputs(invalid.Faults) {
 				r.report.Errors = append(r.report.Errors, mistake{p.path, fault})
 			}
@@ -184,7 +184,7 @@ func (f *file) addRejection(at node, err error) error {
 }
 
 // addUnknown records a permission, purpose or channel that the policy lacks.
-func (f *file) addUnknown(at node, kind, name string, p *policy) {
+func (f *file) addUnknown(at node, kind, name string, p *policyFile) {
 	f.Add(at, "the policy doesn't cover the %s %s%s: its permissions are %s", kind,
 		yamldoc.Quote(name), suggest.Hint(name, p.permissions), strings.Join(p.permissions, ", "))
 }

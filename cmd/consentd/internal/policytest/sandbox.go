@@ -8,16 +8,15 @@ import (
 	"net"
 	"time"
 
+	"github.com/consentd/consentd/cluster"
+	"github.com/consentd/consentd/consent"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/timestamppb"
-
-	"github.com/consentd/consentd/cluster"
-	"github.com/consentd/consentd/consent"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/server"
 )
 
 // withReplica starts a replica in memory, without a socket, and stops it when use returns.
@@ -60,7 +59,7 @@ func withReplica(ctx context.Context, use func(*grpc.ClientConn) error) (err err
 type sandbox struct {
 	conn   *grpc.ClientConn
 	tenant string
-	policy *policy
+	policy *policyFile
 
 	lastWrite time.Time
 }
@@ -73,7 +72,7 @@ func (s *sandbox) applyPolicy(ctx context.Context) error {
 
 // write records an event with its default time and proof. It returns the names in the event that
 // the policy doesn't cover.
-func (s *sandbox) write(ctx context.Context, e event) ([]*consentv1.UncoveredName, error) {
+func (s *sandbox) write(ctx context.Context, e testEvent) ([]*consentv1.UncoveredName, error) {
 	// Wait for the next millisecond, because events with the same time ignore their listed order.
 	time.Sleep(time.Until(s.lastWrite.Add(time.Millisecond)))
 
@@ -93,7 +92,7 @@ func (s *sandbox) write(ctx context.Context, e event) ([]*consentv1.UncoveredNam
 }
 
 // proofOf returns a valid proof under the current notice, or nil if the event needs none.
-func (s *sandbox) proofOf(e event) *consentv1.Evidence {
+func (s *sandbox) proofOf(e testEvent) *consentv1.Evidence {
 	switch e.GetKind() {
 	case consentv1.EventKind_EVENT_KIND_GRANTED, consentv1.EventKind_EVENT_KIND_CONFIRMED,
 		consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED:

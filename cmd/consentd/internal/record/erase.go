@@ -9,13 +9,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/proto"
-
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 )
 
 func newEraseCommand(c *cli.Context, v verb) *cobra.Command {
@@ -45,7 +44,7 @@ before the ids, so that none is mistaken for a flag or a permission.`,
 
 // erasures returns an erasure for each distinct id. areLiteral is set if the ids follow "--".
 func (f *recordFlags) erasures(v verb, ids []string, areLiteral bool) ([]*consentv1.Event, error) {
-	event, err := f.event(v, ids[:1])
+	ev, err := f.event(v, ids[:1])
 	if err != nil {
 		return nil, err
 	}
@@ -58,10 +57,10 @@ func (f *recordFlags) erasures(v verb, ids []string, areLiteral bool) ([]*consen
 			return nil, cli.UsageErrorf("one of the ids is empty")
 		case areLiteral:
 		case isDetail:
-			if err := f.setDetail(event, v, key, value); err != nil {
+			if err := f.setDetail(ev, v, key, value); err != nil {
 				return nil, err
 			}
-		case strings.Contains(id, "/") && consent.ValidPermission(strings.ToLower(id)) == nil:
+		case strings.Contains(id, "/") && event.ValidPermission(strings.ToLower(id)) == nil:
 			return nil, cli.UsageErrorf("record %s applies to the whole person: remove the "+
 				"permission %s, or put -- before all ids if it is an id", v.name, id)
 		}
@@ -70,7 +69,7 @@ func (f *recordFlags) erasures(v verb, ids []string, areLiteral bool) ([]*consen
 	var events []*consentv1.Event
 	for i, id := range ids {
 		if !slices.Contains(ids[:i], id) {
-			erasure := proto.CloneOf(event)
+			erasure := proto.CloneOf(ev)
 			erasure.Subject = id
 			events = append(events, erasure)
 		}

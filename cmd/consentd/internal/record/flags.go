@@ -7,16 +7,15 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/rules/event"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
-
-	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
-	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/consent"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // recordFlags holds the flags for the record subcommands.
@@ -92,35 +91,35 @@ func (f *recordFlags) addWrite(flags *pflag.FlagSet) {
 
 // event returns the event that the arguments and flags describe.
 func (f *recordFlags) event(v verb, args []string) (*consentv1.Event, error) {
-	event := f.newEvent(v, args[0])
+	ev := f.newEvent(v, args[0])
 	if v.scope == otherIDs {
-		return event, f.setLinked(event, args[1:])
+		return ev, f.setLinked(ev, args[1:])
 	}
 
 	for _, arg := range args[1:] {
-		if err := f.addArgument(event, v, arg); err != nil {
+		if err := f.addArgument(ev, v, arg); err != nil {
 			return nil, err
 		}
 	}
-	if err := cmp.Or(f.setTime(event), f.checkScope(v, event)); err != nil {
+	if err := cmp.Or(f.setTime(ev), f.checkScope(v, ev)); err != nil {
 		return nil, err
 	}
 	if f.all && v.scope == anyScope {
-		event.Scope = &consentv1.Scope{Everything: true}
+		ev.Scope = &consentv1.Scope{Everything: true}
 	}
 
 	// An undated sale is assumed to be from today, unless --source attributes it to another system.
-	facts := event.GetAttributes()
-	isUndatedSale := facts.GetAddressFromSale() && facts.LastSale == nil && event.OccurredAt == nil
+	facts := ev.GetAttributes()
+	isUndatedSale := facts.GetAddressFromSale() && facts.LastSale == nil && ev.OccurredAt == nil
 	if isUndatedSale && f.source == "" {
-		event.SaleDayAssumed = true
+		ev.SaleDayAssumed = true
 	}
-	return event, nil
+	return ev, nil
 }
 
 // newEvent builds an event from the proof, terms and objection flags.
 func (f *recordFlags) newEvent(v verb, subject string) *consentv1.Event {
-	event := &consentv1.Event{Subject: subject, Kind: v.kind}
+	ev := &consentv1.Event{Subject: subject, Kind: v.kind}
 
 	evidence := &consentv1.Evidence{
 		NoticeVersion: f.noticeVersion,
@@ -129,36 +128,36 @@ func (f *recordFlags) newEvent(v verb, subject string) *consentv1.Event {
 		Reference:     f.proof,
 	}
 	if isEmpty := proto.Size(evidence) == 0; !isEmpty {
-		event.Evidence = evidence
+		ev.Evidence = evidence
 	}
 
 	if f.explicit {
-		event.Terms = &consentv1.GrantTerms{Explicit: true}
+		ev.Terms = &consentv1.GrantTerms{Explicit: true}
 	}
 	if f.marketing {
-		event.Objection = consentv1.ObjectionKind_OBJECTION_KIND_MARKETING
+		ev.Objection = consentv1.ObjectionKind_OBJECTION_KIND_MARKETING
 	}
-	return event
+	return ev
 }
 
 // setLinked sets a link event's linked ids and timestamp.
-func (f *recordFlags) setLinked(event *consentv1.Event, ids []string) error {
+func (f *recordFlags) setLinked(ev *consentv1.Event, ids []string) error {
 	switch {
 	case len(ids) == 0:
 		return cli.UsageErrorf("expected the other ids of the person, such as anna@example.com")
-	case slices.Contains(ids, event.GetSubject()):
+	case slices.Contains(ids, ev.GetSubject()):
 		return cli.UsageErrorf("can't link an id to itself: remove the duplicate id")
 	}
 
-	event.Linked = ids
-	return cmp.Or(cli.CheckFurtherIDs(ids), f.setTime(event))
+	ev.Linked = ids
+	return cmp.Or(cli.CheckFurtherIDs(ids), f.setTime(ev))
 }
 
 // addArgument applies one argument to event: either a detail, such as country=DE, or a
 // comma-separated list of permissions.
-func (f *recordFlags) addArgument(event *consentv1.Event, v verb, arg string) error {
+func (f *recordFlags) addArgument(ev *consentv1.Event, v verb, arg string) error {
 	if key, value, isDetail := strings.Cut(arg, "="); isDetail {
-		return f.setDetail(event, v, key, value)
+		return f.setDetail(ev, v, key, value)
 	}
 
 	for text := range strings.SplitSeq(strings.Trim(arg, ","), ",") {
@@ -166,8 +165,8 @@ func (f *recordFlags) addArgument(event *consentv1.Event, v verb, arg string) er
 		if err != nil {
 			return err
 		}
-		event.Scope = cmp.Or(event.Scope, &consentv1.Scope{})
-		event.Scope.Permissions = append(event.Scope.Permissions, name)
+		ev.Scope = cmp.Or(ev.Scope, &consentv1.Scope{})
+		ev.Scope.Permissions = append(ev.Scope.Permissions, name)
 	}
 	return nil
 }
@@ -181,7 +180,7 @@ func permissionName(arg string) (string, error) {
 	name := strings.ToLower(arg)
 	remedy := "use a name such as newsletter/email"
 	switch {
-	case consent.ValidPermission(name) == nil:
+	case event.ValidPermission(name) == nil:
 		return name, nil
 	case strings.Contains(arg, "@"):
 		remedy = "specify one id, followed by permissions, such as newsletter/email"
@@ -193,15 +192,15 @@ func permissionName(arg string) (string, error) {
 
 // setTime sets the event's time from --at. It rejects a future time, except for a blocking event,
 // for which the server substitutes the current time.
-func (f *recordFlags) setTime(event *consentv1.Event) error {
+func (f *recordFlags) setTime(ev *consentv1.Event) error {
 	if f.at.IsZero() {
 		return nil
 	}
 
-	facts := event.GetAttributes()
+	facts := ev.GetAttributes()
 	revokes := facts != nil && facts.GuardianAuthorised != nil && !facts.GetGuardianAuthorised()
 	rounding := timeflag.EarliestTime
-	if timeflag.IsDenial(event) || revokes {
+	if timeflag.IsDenial(ev) || revokes {
 		rounding = timeflag.LatestTime
 	}
 	at := f.times.Parse("--at ", f.at, rounding)
@@ -213,7 +212,7 @@ func (f *recordFlags) setTime(event *consentv1.Event) error {
 	case ahead > 0 && facts != nil:
 		return cli.UsageErrorf("--at %s is in the future%s: attribute changes can't be "+
 			"scheduled, so record them when they take effect", cli.TimeText(at), f.times.ZoneHint())
-	case ahead > 0 && !timeflag.IsDenial(event):
+	case ahead > 0 && !timeflag.IsDenial(ev):
 		return cli.UsageErrorf("--at %s is in the future%s: omit it. For a consent that starts "+
 			"later, set valid_from=TIME", cli.TimeText(at), f.times.ZoneHint())
 	case facts != nil && isJustNow(at):
@@ -221,7 +220,7 @@ func (f *recordFlags) setTime(event *consentv1.Event) error {
 		// before events that were recorded a moment ago.
 		at = time.Now()
 	}
-	event.OccurredAt = timestamppb.New(at)
+	ev.OccurredAt = timestamppb.New(at)
 	return nil
 }
 
@@ -233,10 +232,10 @@ func isJustNow(at time.Time) bool {
 
 // checkScope validates the event's scope, so that a forgotten argument can't make it apply to all
 // permissions.
-func (f *recordFlags) checkScope(v verb, event *consentv1.Event) error {
-	scoped := event.GetScope() != nil
+func (f *recordFlags) checkScope(v verb, ev *consentv1.Event) error {
+	scoped := ev.GetScope() != nil
 	setsFacts := v.kind == consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET
-	if facts := event.GetAttributes(); facts != nil && scoped {
+	if facts := ev.GetAttributes(); facts != nil && scoped {
 		guardianOnly := &consentv1.Attributes{GuardianAuthorised: facts.GuardianAuthorised}
 		if facts.GuardianAuthorised != nil && proto.Equal(facts, guardianOnly) {
 			return nil
@@ -249,12 +248,12 @@ func (f *recordFlags) checkScope(v verb, event *consentv1.Event) error {
 	case v.scope == wholeSubject && scoped:
 		return cli.UsageErrorf("record %s applies to the whole person: remove the permissions, "+
 			"purposes and channels", v.name)
-	case setsFacts && event.GetAttributes() == nil:
+	case setsFacts && ev.GetAttributes() == nil:
 		return cli.UsageErrorf(
 			"expected attributes such as relationship=customer; available: %s",
 			strings.Join(detailKeys(v), ", "),
 		)
-	case v.scope == permissionsOnly && len(event.GetScope().GetPermissions()) == 0:
+	case v.scope == permissionsOnly && len(ev.GetScope().GetPermissions()) == 0:
 		return cli.UsageErrorf("expected one or more permissions, such as newsletter/email")
 	case f.consentsOnly && f.all:
 		return cli.UsageErrorf("--all and --consents-only can't be combined")

@@ -8,12 +8,12 @@ import (
 	"slices"
 	"sync"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // record retract --events makes three passes, and only the last one writes:
@@ -388,7 +388,7 @@ func groupBy(targets []*target, edgesOf func(*target) []edge) (groups [][]*targe
 
 // normalizedID returns the same string for all spellings of an address, and for a padded id.
 func normalizedID(id string) string {
-	normalized, _ := consent.NormalizeSubject(withoutPadding(id), false) // the server accepted it
+	normalized, _ := subjectid.Normalize(withoutPadding(id), false) // the server accepted it
 	return normalized
 }
 

@@ -8,17 +8,17 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/privacysignal"
+	"github.com/consentd/consentd/internal/rules"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // signalOutput is the output of record signal.
@@ -264,7 +264,7 @@ func settablePermissions(
 	if err != nil {
 		return nil
 	}
-	policy, err := consent.ParsePolicy([]byte(newest.GetPolicy().GetDocument()))
+	policy, err := rules.ParsePolicy([]byte(newest.GetPolicy().GetDocument()))
 	if err != nil {
 		return nil
 	}

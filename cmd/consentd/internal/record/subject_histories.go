@@ -11,9 +11,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/cobra"
-	"golang.org/x/sync/errgroup"
-
 	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/tableflags"
@@ -22,6 +19,8 @@ import (
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
 )
 
 const (
@@ -137,7 +136,7 @@ const unnamedColumn = "subject"
 // ids, but the server accepts the opt-outs that a bug writes under them.
 func isPlaceholder(id string) bool {
 	optOut := &consentv1.Event{Subject: id, Kind: consentv1.EventKind_EVENT_KIND_SUPPRESSED}
-	_, isAccepted := consent.NormalizeSubject(id, false)
+	_, isAccepted := subjectid.Normalize(id, false)
 	return isAccepted && lists.CheckOptOut(optOut) != nil && !subjectid.IsRounded(id)
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/daemon"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/server"
 )
 
@@ -30,16 +31,16 @@ func (n *clientNode) check() error {
 	return consent.ErrNotReady
 }
 
-func (n *clientNode) View(ctx context.Context, c consent.Consistency) (consent.View, error) {
+func (n *clientNode) View(ctx context.Context, c consent.Consistency) (backend.View, error) {
 	if err := n.check(); err != nil {
-		return consent.View{}, err
+		return backend.View{}, err
 	}
 	return n.Node.View(ctx, c)
 }
 
 func (n *clientNode) PutPolicy(
-	ctx context.Context, p consent.PolicyPut,
-) (v consent.PolicyVersion, changed bool, err error) {
+	ctx context.Context, p backend.PolicyPut,
+) (v backend.PolicyVersion, changed bool, err error) {
 	if err := n.check(); err != nil {
 		return v, false, err
 	}
@@ -48,16 +49,16 @@ func (n *clientNode) PutPolicy(
 
 func (n *clientNode) Policy(
 	ctx context.Context, tenant string, version int64,
-) (consent.PolicyVersion, error) {
+) (backend.PolicyVersion, error) {
 	if err := n.check(); err != nil {
-		return consent.PolicyVersion{}, err
+		return backend.PolicyVersion{}, err
 	}
 	return n.Node.Policy(ctx, tenant, version)
 }
 
 func (n *clientNode) PolicyVersions(
 	ctx context.Context, tenant string, before int64, limit int,
-) ([]consent.PolicyVersion, error) {
+) ([]backend.PolicyVersion, error) {
 	if err := n.check(); err != nil {
 		return nil, err
 	}
@@ -65,19 +66,19 @@ func (n *clientNode) PolicyVersions(
 }
 
 func (n *clientNode) Changes(
-	after consent.Revision, most int, space []consent.ChangedSubject,
-) (consent.Changes, error) {
+	after consent.Revision, most int, space []backend.ChangedSubject,
+) (backend.Changes, error) {
 	if err := n.check(); err != nil {
-		return consent.Changes{}, err
+		return backend.Changes{}, err
 	}
 	return n.Node.Changes(after, most, space)
 }
 
 func (n *clientNode) Fill(
 	ctx context.Context, tenant, subject string, atLeast consent.Revision,
-) (consent.FillResult, error) {
+) (backend.FillResult, error) {
 	if err := n.check(); err != nil {
-		return consent.FillResult{}, err
+		return backend.FillResult{}, err
 	}
 	return n.Node.Fill(ctx, tenant, subject, atLeast)
 }

@@ -13,8 +13,11 @@ import (
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/logs"
 	"github.com/consentd/consentd/internal/policydiff"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/server"
 )
 
@@ -40,12 +43,12 @@ type policyFile struct {
 
 // policyNode is the subset of the node's methods that policyFile uses.
 type policyNode interface {
-	View(ctx context.Context, c consent.Consistency) (consent.View, error)
-	Policy(ctx context.Context, tenant string, version int64) (consent.PolicyVersion, error)
+	View(ctx context.Context, c consent.Consistency) (backend.View, error)
+	Policy(ctx context.Context, tenant string, version int64) (backend.PolicyVersion, error)
 	PutPolicy(
-		ctx context.Context, p consent.PolicyPut,
-	) (v consent.PolicyVersion, changed bool, err error)
-	NewRequestID() (consent.RequestID, error)
+		ctx context.Context, p backend.PolicyPut,
+	) (v backend.PolicyVersion, changed bool, err error)
+	NewRequestID() (backend.RequestID, error)
 	PolicyNote(tenant string) (note cluster.PolicyNote, found bool, err error)
 	NotePolicy(tenant string, note cluster.PolicyNote) error
 }
@@ -63,7 +66,7 @@ func (f *policyFile) applyIfDue(ctx context.Context) error {
 	newest, err := f.node.Policy(ctx, f.tenant, 0)
 	if errors.Is(err, consent.ErrUnknownTenant) || errors.Is(err, consent.ErrUnknownVersion) {
 		// The tenant has no policy yet.
-		newest, err = consent.PolicyVersion{ETag: consent.ETagNone}, nil
+		newest, err = backend.PolicyVersion{ETag: backend.ETagNone}, nil
 	}
 	if err != nil {
 		return err
@@ -90,12 +93,12 @@ func (f *policyFile) applyIfDue(ctx context.Context) error {
 }
 
 // apply replaces the newest policy with the file, logs the reason, and saves the checksum.
-func (f *policyFile) apply(ctx context.Context, newest consent.PolicyVersion, reason string) error {
+func (f *policyFile) apply(ctx context.Context, newest backend.PolicyVersion, reason string) error {
 	id, err := f.node.NewRequestID()
 	if err != nil {
 		return err
 	}
-	applied, changed, err := f.node.PutPolicy(ctx, consent.PolicyPut{
+	applied, changed, err := f.node.PutPolicy(ctx, backend.PolicyPut{
 		Tenant:    f.tenant,
 		RequestID: id,
 		Document:  f.document,
@@ -141,7 +144,7 @@ func (f *policyFile) logChanges(ctx context.Context, services *server.Server) {
 		return
 	}
 
-	log := f.log.With(f.logAttrs(consent.PolicyVersion{Version: f.created})...)
+	log := f.log.With(f.logAttrs(backend.PolicyVersion{Version: f.created})...)
 	warn := func(warnings ...string) {
 		for _, warning := range warnings {
 			log.Warn("review the policy change", "warning", warning)
@@ -176,7 +179,7 @@ func (f *policyFile) logChanges(ctx context.Context, services *server.Server) {
 }
 
 // parsedVersion returns a stored version of the policy, or nil for version 0.
-func (f *policyFile) parsedVersion(ctx context.Context, version int64) (*consent.Policy, error) {
+func (f *policyFile) parsedVersion(ctx context.Context, version int64) (*policy.Policy, error) {
 	if version == 0 {
 		return nil, nil
 	}
@@ -184,12 +187,12 @@ func (f *policyFile) parsedVersion(ctx context.Context, version int64) (*consent
 	if err != nil {
 		return nil, err
 	}
-	return consent.ParsePolicyBy(stored.Document, stored.Rules)
+	return rules.ParsePolicyBy(stored.Document, stored.Rules)
 }
 
 // decide decides whether to apply a file that differs from the newest policy.
 func (f *policyFile) decide(
-	ctx context.Context, newest consent.PolicyVersion,
+	ctx context.Context, newest backend.PolicyVersion,
 ) (fileDecision, error) {
 	if newest.Version == 0 {
 		return fileDecision{apply: true, why: "the tenant had no policy"}, nil
@@ -236,7 +239,7 @@ func (f *policyFile) decide(
 
 // note saves the file's checksum for the next start. A failure, such as a full disk, is only
 // logged.
-func (f *policyFile) note(newest consent.PolicyVersion) {
+func (f *policyFile) note(newest backend.PolicyVersion) {
 	note := cluster.PolicyNote{Sum: sha256.Sum256(f.document), Version: newest.Version}
 	if err := f.node.NotePolicy(f.tenant, note); err != nil {
 		f.log.Warn("failed to save the policy file's checksum; the next start may apply the file "+
@@ -244,7 +247,7 @@ func (f *policyFile) note(newest consent.PolicyVersion) {
 	}
 }
 
-func (f *policyFile) logAttrs(v consent.PolicyVersion) []any {
+func (f *policyFile) logAttrs(v backend.PolicyVersion) []any {
 	return []any{"file", f.path, "tenant", f.tenant, "version", v.Version}
 }
 

@@ -14,14 +14,15 @@ import (
 	"sync"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/daemon"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/server"
+	"github.com/spf13/cobra"
 )
 
 // NewCommand returns the serve command.
@@ -199,16 +200,16 @@ func (r *replica) prepare(ctx context.Context) (err error) {
 		if r.policy, err = r.cli.ReadPolicy(r.config.policy); err != nil {
 			return err
 		}
-		policy, err := cli.CheckPolicy(r.config.policy, r.policy)
+		pol, err := cli.CheckPolicy(r.config.policy, r.policy)
 		if err != nil {
 			return err
 		}
 
 		const mistake = "probable mistake in the policy"
-		for _, warning := range cli.FaultOutputs(policy.Warnings) {
+		for _, warning := range cli.FaultOutputs(pol.Warnings) {
 			r.Log.Warn(mistake, "warning", warning.Format(r.config.policy))
 		}
-		if warning := cli.UnclassifiedWarning(policy, r.policy); warning != "" {
+		if warning := cli.UnclassifiedWarning(pol, r.policy); warning != "" {
 			r.Log.Warn(mistake, "warning", r.config.policy+": "+warning)
 		}
 	}
@@ -474,12 +475,12 @@ func (r *replica) printDev() error {
 	if r.cli.Format != cli.FormatTable {
 		return r.cli.Write(cli.ToLine(ready))
 	}
-	policy, err := consent.ParsePolicy(r.policy)
+	pol, err := rules.ParsePolicy(r.policy)
 	if err != nil {
 		return err
 	}
-	shown := &policy.Permissions[max(0, slices.IndexFunc(policy.Permissions,
-		func(p consent.Permission) bool { return slices.Contains(p.Bases, consent.BasisConsent) }))]
+	shown := &pol.Permissions[max(0, slices.IndexFunc(pol.Permissions,
+		func(p policy.Permission) bool { return slices.Contains(p.Bases, consent.BasisConsent) }))]
 
 	// Print the loopback address instead of the wildcard. In a container, the server listens on all
 	// interfaces, but the user connects to a port published on loopback.

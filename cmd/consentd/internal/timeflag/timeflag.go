@@ -9,13 +9,12 @@ import (
 	"time"
 	_ "time/tzdata" // embedded, so that --timezone works without a system time zone database
 
-	"github.com/spf13/pflag"
-
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/spf13/pflag"
 )
 
 // Instant is a validated time flag. It is resolved later, because --timezone may follow it.
@@ -119,7 +118,7 @@ func ReplacementNote(at time.Time) string {
 	switch {
 	case at.After(time.Now()):
 		return "; that time is in the future, so it applies from now"
-	case at.Before(consent.MinTime.Std()):
+	case at.Before(event.MinTime.Std()):
 		return "; that is too long ago to be recorded, so it applies from now"
 	}
 	return ""
@@ -163,7 +162,7 @@ func (r *TimeParser) ZoneHint() string {
 }
 
 // IsDenial reports whether an event can only take permissions away.
-func IsDenial(event *consentv1.Event) bool { return people.EventOf(event).IsDenial() }
+func IsDenial(ev *consentv1.Event) bool { return people.EventOf(ev).IsDenial() }
 
 // PeopleOf returns a people.Tenant for the command's tenant.
 func PeopleOf(c *cli.Context, server *cli.Connection) *people.Tenant {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
@@ -58,7 +59,7 @@ func (p *Pipeline) deliberateEarlyReply(
 	return store.Result{
 		Revision: consent.Revision{Epoch: p.store.Head().Revision.Epoch, Index: future.Index()},
 		Stamp:    times.Now,
-		Effects:  []consent.Effect{consent.Applied},
+		Effects:  []event.Effect{event.Applied},
 	}, nil
 }
 

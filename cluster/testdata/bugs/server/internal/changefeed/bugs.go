@@ -10,7 +10,7 @@ func (r *reader) waitForWork() (p ping, isPing bool, err error) {
 	return p, isPing, err
 }
 
-func (r *reader) sendProvenChanges(view *consent.View) error {
+func (r *reader) sendProvenChanges(view *backend.View) error {
 	if deliberate("pong before its changes") {
 		return nil
 	}

@@ -1,0 +1,64 @@
+package version
+
+import "errors"
+
+// Rules is a version number for the data that replicas exchange and store: command kinds, event
+// fields, record contents and policy keys. Each command carries the version that it requires, and a
+// replica that doesn't support that version stops.
+//
+// After a release, the first of the following changes must add a constant below and raise
+// NewestRules:
+//
+//   - Changing the result of a fold or merge (see "Correct a rule" in README.md). Also raise
+//     version.NewestFold, as for a new fact.
+//   - Adding a policy key. Register it with PolicyParser.AddKeysSince. Never change the meaning of
+//     an existing key.
+//   - Adding a command kind. Give it a number above 6, add it to store.Command.Needs, and handle it
+//     in cluster.Node.Propose if other replicas may send it.
+//   - Adding an event field. Omit it from the encoding when empty, and add it to Command.Needs.
+//     Until all replicas are upgraded, a blocking event must have a broader form without the field.
+//   - Adding a fact to records. Add it to factRules, and use the next record format. An older
+//     cache rejects such a record, and fails the check.
+//   - Adding a log entry format. It must start like format 3, and end with the checksum. The leader
+//     proposes it only if cluster's membership.RulesGate allows it.
+//   - Adding a ledger value. Give it a separate format number, as policies have (ruledFormat in
+//     store).
+type Rules uint32
+
+const (
+	// FirstRules is the version of the first release, whose commands carry no version.
+	FirstRules Rules = 0
+	// SecondRules added the cluster clock in log entries, retractions, sale dates, per-permission
+	// guardian authorizations, and new policy keys.
+	SecondRules Rules = 1
+	// ThirdRules give a replayed event the time of its first occurrence. They added objections to
+	// profiling, and new policy keys.
+	ThirdRules Rules = 2
+	// FourthRules added imports that can be undone. They fold events as ThirdRules do.
+	FourthRules Rules = 3
+	// FifthRules preserve restrictive attributes across linked ids, country changes, replays and
+	// restores.
+	FifthRules Rules = 4
+	// SixthRules ignore the replay of an attribute that has since been corrected, and keep sharing
+	// blocking events after an unlink.
+	SixthRules Rules = 5
+	// SeventhRules store attributes and links verbatim, and unify replay detection.
+	SeventhRules Rules = 6
+	// EighthRules use histories to detect replays across linked ids, and fold the late events of a
+	// write as a batch. Restores skip unchanged ids, and accept any number of opt-outs. They added
+	// the policy key tcf.vendors.
+	EighthRules Rules = 7
+	// NinthRules accept consents without an explicit time while forget_after is set, and allow
+	// removing that key. They added the vendor keys "since" and "flexible_since". The fold and the
+	// record format are the same as in EighthRules.
+	NinthRules Rules = 8
+
+	// OldestRules is the version of the previous release. All replicas must support it, and this
+	// build never leads a cluster under an earlier one.
+	OldestRules = NinthRules
+	// NewestRules is the newest version that this build supports.
+	NewestRules = NinthRules
+)
+
+// ErrUnknownFormat is returned for a record or an event in a format that this version can't read.
+var ErrUnknownFormat = errors.New("data was written by an incompatible version of consentd")
