@@ -8,7 +8,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/optionalcall"
+	"github.com/consentd/consentd/internal/apierrors"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/subjectid"
@@ -43,7 +43,7 @@ func (a *Auditor) decide(ctx context.Context, rows []*Row) error {
 
 	// Mark the check as optional, so that no alert fires if the caller is authorized only for
 	// Explain. In that case every result has an error, and all rows fall back to Explain.
-	extra := metadata.AppendToOutgoingContext(ctx, optionalcall.Header, "1")
+	extra := metadata.AppendToOutgoingContext(ctx, apierrors.OptionalCallHeader, "1")
 	var checked []client.Result
 	err := a.server.Retry(extra, func(ctx context.Context) (err error) {
 		checked, err = a.server.BatchCheck(ctx, questions)

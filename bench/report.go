@@ -10,13 +10,12 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/consentd/consentd/bench/report"
+	"github.com/consentd/consentd/internal/apierrors"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-
-	"github.com/consentd/consentd/bench/report"
-	"github.com/consentd/consentd/internal/optionalcall"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // Results of a measurement.
@@ -178,7 +177,7 @@ func (l *load) serverInfo(ctx context.Context) string {
 	defer cancel()
 
 	// Mark the call as optional, so that the server doesn't log its rejection.
-	ctx = metadata.AppendToOutgoingContext(ctx, optionalcall.Header, "1")
+	ctx = metadata.AppendToOutgoingContext(ctx, apierrors.OptionalCallHeader, "1")
 	cluster, err := consentv1.NewClusterServiceClient(l.conns[0]).GetClusterStatus(
 		ctx, &consentv1.GetClusterStatusRequest{},
 	)

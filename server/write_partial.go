@@ -9,7 +9,6 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/blocking"
 	"github.com/consentd/consentd/internal/rules/event"
 )
 
@@ -42,11 +41,11 @@ func writeKeepingOptOuts(
 	}
 
 	partial := w
-	partial.Events = blocking.Parts(w.Events)
+	partial.Events = event.BlockingParts(w.Events)
 	switch {
 	case len(partial.Events) == 0:
 		return result, err
-	case blocking.AreWhole(w.Events):
+	case event.AreBlocking(w.Events):
 		return result, partialWriteError(err, err)
 	}
 
@@ -103,7 +102,7 @@ func completeWrite(
 	// blocking events, and the remainder. Report it as applied if the first write applied it.
 	partEffects := first.Effects
 	for i := range w.Events {
-		if _, found := blocking.Part(w.Events[i].Event); !found {
+		if _, found := event.BlockingPart(w.Events[i].Event); !found {
 			continue
 		}
 		if effects[i] == 0 || partEffects[0] == event.Applied {
@@ -124,7 +123,7 @@ func remainderOf(w backend.Write, stamp consent.Time) (remainder backend.Write, 
 	var isAnyAhead bool
 	for i := range events {
 		switch ev := &events[i].Event; {
-		case blocking.IsWhole(ev):
+		case event.IsBlocking(ev):
 		case ev.OccurredAt == 0, ev.Stamped && ev.OccurredAt > stamp:
 			ev.OccurredAt = stamp
 			ev.Stamped = true
@@ -142,7 +141,7 @@ func remainderOf(w backend.Write, stamp consent.Time) (remainder backend.Write, 
 	var latest consent.Time // latest event time in the remainder so far
 	for i, e := range events {
 		hasOlderTime := e.Event.OccurredAt != 0 && e.Event.OccurredAt < latest
-		if !blocking.IsWhole(&e.Event) {
+		if !event.IsBlocking(&e.Event) {
 			latest = max(latest, e.Event.OccurredAt)
 		} else if !hasOlderTime && !isAnyAhead {
 			continue

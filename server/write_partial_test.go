@@ -12,7 +12,6 @@ import (
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/blocking"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
@@ -28,7 +27,7 @@ type fullReplica struct {
 }
 
 func (r *fullReplica) Write(ctx context.Context, w backend.Write) (backend.WriteResult, error) {
-	if r.isExhausted || r.isFull && !blocking.AreWhole(w.Events) {
+	if r.isExhausted || r.isFull && !event.AreBlocking(w.Events) {
 		return backend.WriteResult{}, consent.ErrStorageFull
 	}
 	return r.Node.Write(ctx, w)

@@ -5,7 +5,6 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/consentd/consentd/internal/unlinkmode"
 	"github.com/consentd/consentd/store/internal/linkgraph"
 )
 
@@ -52,7 +51,7 @@ func (r *linkResolver) leaveGroup(key Key, unlink *event.Event) bool {
 	// The fast path handles only LeaveAndShare. After the unlinks that older releases wrote, the
 	// ids no longer share even their past events.
 	s := r.txn.subject(key)
-	keepsSharing := unlinkmode.Decode(unlink.Linked) == unlinkmode.LeaveAndShare
+	keepsSharing := event.DecodeUnlinkMode(unlink.Linked) == event.LeaveAndShare
 	if s.links == nil || !keepsSharing || !s.isOnlyChange(unlink) {
 		return false
 	}

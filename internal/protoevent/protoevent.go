@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/blocking"
 	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -23,7 +22,7 @@ import (
 // names of a blocking event are converted to lowercase.
 func Event(e *consentv1.Event) event.Event {
 	ev := eventAsSent(e)
-	if blocking.IsWhole(&ev) {
+	if event.IsBlocking(&ev) {
 		scope := &ev.Scope
 		scope.Permissions = lowercase(scope.Permissions)
 		scope.Purposes = lowercase(scope.Purposes)

@@ -5,7 +5,6 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/consentd/consentd/internal/unlinkmode"
 )
 
 // LinkedAt returns the time of the id's latest link, or zero if it isn't linked.
@@ -89,7 +88,7 @@ func hasRetractedLink(history []event.Event, retractedBy []int) bool {
 
 // keepsPastShared reports whether blocking events from before this unlink still apply to the
 // formerly linked ids.
-func keepsPastShared(e *event.Event) bool { return e.UnlinkMode() == unlinkmode.LeaveAndShare }
+func keepsPastShared(e *event.Event) bool { return e.UnlinkMode() == event.LeaveAndShare }
 
 // LinkPeriods groups the history's unretracted links into periods separated by unlinks, newest
 // first. The first period holds the current links. r must be the id's own record.
@@ -129,7 +128,7 @@ func (r Record) LinkPeriods(history []event.Event) []LinkPeriod {
 
 			// A legacy unlink (Dissolve) also disconnects the other ids from each other, so discard
 			// all links since the previous unlink.
-			if !isShared && ev.UnlinkMode() == unlinkmode.Dissolve {
+			if !isShared && ev.UnlinkMode() == event.Dissolve {
 				*current = LinkPeriod{Until: event.MaxTime}
 				continue
 			}

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testwait"
@@ -54,7 +54,7 @@ func TestMigrateExports(t *testing.T) {
 				t.Fatalf("%s isn't installed: .ci/run extra installs it", server)
 			}
 			dir := clitest.ShortDir(t)
-			settings := "export PATH=$PATH:" + cli.ShellQuote(filepath.Dir(program)) +
+			settings := "export PATH=$PATH:" + wording.ShellQuote(filepath.Dir(program)) +
 				` MYSQL_UNIX_PORT=$PWD/db.sock MYSQL_HOME=$PWD` +
 				` MONGODB_URI=mongodb://${PWD//\//%2F}%2Fdb.sock/shop` + "\nset -e\n"
 

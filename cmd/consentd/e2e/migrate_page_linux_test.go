@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
@@ -62,14 +63,14 @@ func startMigration(t *testing.T, tables string) *migration {
 	database.sql(t, tables)
 
 	policy := clitest.WriteFile(t, "policy.yaml", migratePolicy)
-	database.run(t, "cp "+cli.ShellQuote(policy)+" .")
+	database.run(t, "cp "+wording.ShellQuote(policy)+" .")
 	addr := clitest.StartServer(t, "--policy", policy)
 
 	psqlrc := clitest.WriteFile(t, "psqlrc", "\\x auto\n\\timing on\n")
 	return &migration{
 		database: database, addr: addr,
 		settings: database.settings() +
-			"export CONSENTD_ADDR=" + addr + " PSQLRC=" + cli.ShellQuote(psqlrc) + "\n",
+			"export CONSENTD_ADDR=" + addr + " PSQLRC=" + wording.ShellQuote(psqlrc) + "\n",
 	}
 }
 

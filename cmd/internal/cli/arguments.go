@@ -4,11 +4,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/cobra"
-
 	"github.com/consentd/consentd/internal/checkcore"
 	"github.com/consentd/consentd/internal/serveraddr"
 	"github.com/consentd/consentd/internal/suggest"
+	"github.com/spf13/cobra"
 )
 
 // NewGroup returns a parent command with no action of its own. Its RunE returns an error, because

@@ -5,10 +5,10 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/consentd/consentd/internal/lib/wording"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
-
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // TimeCell formats a time for a table.
@@ -63,7 +63,7 @@ func EventDetails(recorded *consentv1.RecordedEvent) string {
 		}
 		details = Object{{"objection", objection}}
 	case consentv1.EventKind_EVENT_KIND_LINKED:
-		words = []string{"linked with " + CountOf(uint64(recorded.GetLinkedIds()), "other id")}
+		words = []string{"linked with " + wording.CountOf(uint64(recorded.GetLinkedIds()), "other id")}
 	}
 
 	if at := event.GetGrantAt(); at != nil {

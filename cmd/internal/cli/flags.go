@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"regexp"
 	"strconv"
 	"strings"
 
@@ -17,17 +16,6 @@ func Quoted(text string) string {
 		return strconv.Quote(text)
 	}
 	return text
-}
-
-// plainWord matches a word that needs no shell quoting.
-var plainWord = regexp.MustCompile(`^[\w./-][\w./:,=@+-]*$`)
-
-// ShellQuote quotes a word for a POSIX shell.
-func ShellQuote(word string) string {
-	if plainWord.MatchString(word) {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
 // ByteSize is a flag for a number of bytes with a unit.

@@ -16,14 +16,13 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/consentd/consentd/client"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	yamlv3 "go.yaml.in/yaml/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
-
-	"github.com/consentd/consentd/client"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // Format is the output format of a command.
@@ -265,14 +264,6 @@ func BytesText(n int64) string {
 		return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20))
 	}
 	return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
-}
-
-// CountOf returns a number with a noun, for example "1 subject" or "2 subjects".
-func CountOf[N int | int64 | uint64](n N, thing string) string {
-	if n == 1 {
-		return "1 " + thing
-	}
-	return fmt.Sprintf("%d %ss", n, thing)
 }
 
 // OrDash returns text, or "-" if text is empty or UNSPECIFIED.

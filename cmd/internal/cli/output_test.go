@@ -7,12 +7,11 @@ import (
 	"testing"
 	"time"
 
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
-
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 func TestEnumNames(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/privacysignal"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -61,7 +62,7 @@ func (c *Context) commandToResend(event *consentv1.Event, at time.Time) string {
 		words = slices.Concat(flags, []string{"--"}, operands)
 	}
 	for i, word := range words {
-		words[i] = ShellQuote(word)
+		words[i] = wording.ShellQuote(word)
 	}
 	return "consentd record " + verb + " " + strings.Join(words, " ")
 }

@@ -7,11 +7,11 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/internal/lib/wording"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-
-	"github.com/consentd/consentd/client"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // SampleSize is the maximum number of ids in an IDSample.
@@ -95,7 +95,7 @@ func (s *IDSample) unknownText(known int, noun string) string {
 	if s.IsFull() {
 		noun = "sampled " + noun
 	}
-	return fmt.Sprintf("%d of %s", len(s.ids)-known, CountOf(len(s.ids), noun))
+	return fmt.Sprintf("%d of %s", len(s.ids)-known, wording.CountOf(len(s.ids), noun))
 }
 
 // examples returns a few ids, quoted so that whitespace and control characters are visible.

@@ -9,7 +9,7 @@ import (
 	"io"
 	"os"
 
-	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/textfile"
 )
 
@@ -40,7 +40,7 @@ func sizeOf(paths []string) (size int64, err error) {
 		}
 		if info.IsDir() {
 			return 0, fmt.Errorf("%s is a directory: specify files, such as %s/*.csv", path,
-				cli.ShellQuote(path))
+				wording.ShellQuote(path))
 		}
 		size += info.Size()
 		hasPipe = hasPipe || !info.Mode().IsRegular()

@@ -8,7 +8,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/wording"
 )
 
 // problem is the reason why a row is invalid or doubtful.
@@ -117,5 +117,5 @@ func flagValue(cell, suffix string) string {
 	if !isShowable(cell) || !isTypable {
 		return "VALUE" + suffix
 	}
-	return cli.ShellQuote(cell + suffix)
+	return wording.ShellQuote(cell + suffix)
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/midnight"
-	"github.com/consentd/consentd/internal/unlinkmode"
 )
 
 // Method is the way in which a consent was obtained. The values match the proto enum.
@@ -298,7 +297,7 @@ func CountryCode(written [2]byte) [2]byte {
 }
 
 // UnlinkMode returns what an unlink does to the id's links.
-func (e *Event) UnlinkMode() unlinkmode.Mode { return unlinkmode.Decode(e.Linked) }
+func (e *Event) UnlinkMode() UnlinkMode { return DecodeUnlinkMode(e.Linked) }
 
 // SubjectEvent is an event with its subject.
 type SubjectEvent struct {

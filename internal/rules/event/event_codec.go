@@ -12,7 +12,6 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules/version"
-	"github.com/consentd/consentd/internal/unlinkmode"
 )
 
 var ErrEvent = errors.New("invalid event")
@@ -36,9 +35,9 @@ func (e *Event) RequiredRules() version.Rules {
 		return version.SeventhRules
 	case len(e.Dormant) > 0:
 		return version.SixthRules
-	case e.Kind == Unlinked && e.UnlinkMode() == unlinkmode.LeaveAndShare:
+	case e.Kind == Unlinked && e.UnlinkMode() == LeaveAndShare:
 		return version.SixthRules
-	case e.Kind == Unlinked && e.UnlinkMode() == unlinkmode.Leave:
+	case e.Kind == Unlinked && e.UnlinkMode() == Leave:
 		return version.FifthRules
 	case e.Stamped || e.Objection == ObjectionProfiling:
 		return version.ThirdRules

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/optionalcall"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -104,7 +103,7 @@ func (g *Gate) refuse(
 	// don't log it, so that it triggers no alert. That includes an application that checks at a
 	// sidecar without a token, but not a wrong token.
 	isLegitimate := caller != nil || errors.Is(why, errNoForwardedToken)
-	if isLegitimate && len(metadata.ValueFromIncomingContext(ctx, optionalcall.Header)) > 0 {
+	if isLegitimate && len(metadata.ValueFromIncomingContext(ctx, apierrors.OptionalCallHeader)) > 0 {
 		g.refused.WithLabelValues(name, "extra").Inc()
 		return
 	}

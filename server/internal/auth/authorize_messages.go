@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/internal/blocking"
 	"github.com/consentd/consentd/internal/protoevent"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/callers"
@@ -87,44 +87,44 @@ func checkMessage(caller *callers.Caller, message any) (needs callers.Roles, err
 func checkEvents(
 	caller *callers.Caller, events []*consentv1.Event, applicable callers.Roles,
 ) (needs callers.Roles, err error) {
-	for _, event := range events {
-		needs = rolesToWrite(event) & applicable
+	for _, ev := range events {
+		needs = rolesToWrite(ev) & applicable
 		if caller.Roles&needs == 0 {
-			return needs, rpcerror.Public(missingRoleError(caller, describeEvent(event), needs))
+			return needs, rpcerror.Public(missingRoleError(caller, describeEvent(ev), needs))
 		}
 	}
 	return 0, nil
 }
 
 // rolesToWrite returns the roles that permit writing an event. Any one suffices.
-func rolesToWrite(event *consentv1.Event) callers.Roles {
-	if event.GetKind() == consentv1.EventKind_EVENT_KIND_ERASED {
+func rolesToWrite(ev *consentv1.Event) callers.Roles {
+	if ev.GetKind() == consentv1.EventKind_EVENT_KIND_ERASED {
 		return callers.Erase | callers.ErasePerson
 	}
 
 	roles := callers.Record
-	if isBlocking(event.GetKind()) {
+	if isBlocking(ev.GetKind()) {
 		// The refuse role depends only on the event kind. An invalid consent is also a blocking
 		// event, but it requires the same role as any other consent.
 		roles |= callers.Refuse
 	}
-	if isFormEvent(event) {
+	if isFormEvent(ev) {
 		roles |= callers.Forms
 	}
 	return roles
 }
 
 // isFormEvent reports whether the forms role covers an event other than an erasure.
-func isFormEvent(event *consentv1.Event) bool {
-	switch kind := event.GetKind(); kind {
+func isFormEvent(ev *consentv1.Event) bool {
+	switch kind := ev.GetKind(); kind {
 	case consentv1.EventKind_EVENT_KIND_GRANTED, consentv1.EventKind_EVENT_KIND_REQUESTED,
 		consentv1.EventKind_EVENT_KIND_CONFIRMED, consentv1.EventKind_EVENT_KIND_USED,
 		consentv1.EventKind_EVENT_KIND_LINKED:
 		return true
 	case consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET:
 		// Other attributes can allow a person without a consent, for example as a customer.
-		converted := protoevent.Event(event)
-		return blocking.IsWhole(&converted)
+		converted := protoevent.Event(ev)
+		return event.IsBlocking(&converted)
 	case consentv1.EventKind_EVENT_KIND_INVALIDATED:
 		// An invalidation that is dated just before an unlink marks the id as reassigned, which
 		// drops its opt-outs.
@@ -135,9 +135,9 @@ func isFormEvent(event *consentv1.Event) bool {
 }
 
 // describeEvent names an event in an error, such as "an event of kind erased".
-func describeEvent(event *consentv1.Event) string {
-	kind := strings.ToLower(strings.TrimPrefix(event.GetKind().String(), "EVENT_KIND_"))
-	if event.GetKind() == consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET && !isFormEvent(event) {
+func describeEvent(ev *consentv1.Event) string {
+	kind := strings.ToLower(strings.TrimPrefix(ev.GetKind().String(), "EVENT_KIND_"))
+	if ev.GetKind() == consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET && !isFormEvent(ev) {
 		return "an event of kind " + kind + " with attributes that aren't all blocking"
 	}
 	return "an event of kind " + kind

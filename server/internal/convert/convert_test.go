@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/blocking"
 	"github.com/consentd/consentd/internal/protoevent"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
@@ -236,7 +235,7 @@ func TestBlockingEventsIgnoreCase(t *testing.T) {
 		for i, mixed := range scopes(strings.Clone) {
 			sent.Scope = scopes(strings.ToLower)[i]
 			want, err := Event(sent)
-			isAccepted := err == nil && blocking.IsWhole(&want)
+			isAccepted := err == nil && event.IsBlocking(&want)
 
 			sent.Scope = mixed
 			got, err := Event(sent)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/lists"
 )
 
@@ -95,7 +96,7 @@ func (s *segment) writeOptOutTimes(ctx context.Context, server *client.Client) e
 	if l.escaped > 0 {
 		s.progress.Messagef("consentd: warning: added an apostrophe before %s that a spreadsheet "+
 			"might evaluate: remove it before you join the output to a table",
-			cli.CountOf(l.escaped, "id"))
+			wording.CountOf(l.escaped, "id"))
 	}
 	return nil
 }
@@ -256,7 +257,7 @@ func (s *segment) printOptOutSummary(c *cli.Context) error {
 		Revision:      s.out.Revision,
 	}
 	return c.Print(out, func(w io.Writer) {
-		fmt.Fprintf(w, "%s, %d unusable: %s with an opt-out%s\n", cli.CountOf(out.Subjects, "row"),
-			out.Unusable, cli.CountOf(out.OptedOut, "id"), s.revisionText())
+		fmt.Fprintf(w, "%s, %d unusable: %s with an opt-out%s\n", wording.CountOf(out.Subjects, "row"),
+			out.Unusable, wording.CountOf(out.OptedOut, "id"), s.revisionText())
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/lib/wording"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -117,7 +118,7 @@ func (o *watchOutput) current(reasons []consent.Reason) error {
 		}
 	}
 	o.cli.Messagef("%s, %d allowed. Watching for changes (Ctrl-C to stop).",
-		cli.CountOf(len(reasons), "id"), allowed)
+		wording.CountOf(len(reasons), "id"), allowed)
 	return nil
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/policydiff"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/policy"
@@ -134,10 +135,10 @@ func readPolicy(
 
 func (o *mergeOutput) text(w io.Writer) {
 	fmt.Fprintf(w, "merged: added %s (opt-outs and other restrictions)\n",
-		cli.CountOf(o.Added, "event"))
+		wording.CountOf(o.Added, "event"))
 	if o.AddedConsents > 0 {
 		fmt.Fprintf(w, "these include %s with a start or end date\n",
-			cli.CountOf(o.AddedConsents, "consent"))
+			wording.CountOf(o.AddedConsents, "consent"))
 	}
 	o.printMissingConsents(w)
 	fmt.Fprintf(w, "retry the writes that were rejected with RESTORING, if any, from %s to %s\n",

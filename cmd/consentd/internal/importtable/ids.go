@@ -3,7 +3,7 @@ package importtable
 import (
 	"fmt"
 
-	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/wording"
 )
 
 // doubtfulIDs returns an error that names the rows whose ids may be damaged, or nil. It fails the
@@ -24,5 +24,5 @@ func (j *job) doubtfulIDs() error {
 	}
 	return fmt.Errorf("%sthe id may be damaged in %s, and an opt-out under a damaged id misses "+
 		"its person:%s\nIf your application uses these ids as spelled, add --literal-ids. "+
-		"Otherwise %s", outcome, cli.CountOf(j.table.DoubtfulRows, "row"), j.table.Doubts, remedy)
+		"Otherwise %s", outcome, wording.CountOf(j.table.DoubtfulRows, "row"), j.table.Doubts, remedy)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/consenttable"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -180,6 +181,6 @@ func (r *rejections) err(table *consenttable.Table) error {
 		place := places[number]
 		fmt.Fprintf(&text, "\n  %s: line %d: %s", place.File, place.Line, r.reasons[i])
 	}
-	rejected := fmt.Errorf("the server rejected %s:%s", cli.CountOf(r.count, "row"), &text)
+	rejected := fmt.Errorf("the server rejected %s:%s", wording.CountOf(r.count, "row"), &text)
 	return errors.Join(rejected, err)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/consenttable"
+	"github.com/consentd/consentd/internal/lib/wording"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -155,7 +156,7 @@ func (j *job) earlierImports(ctx context.Context) (imports []earlierImport) {
 func compareCommand(args []string) string {
 	words := []string{"consentd"}
 	for _, arg := range args {
-		words = append(words, cli.ShellQuote(arg))
+		words = append(words, wording.ShellQuote(arg))
 	}
 
 	endOfFlags := slices.Index(words, "--")

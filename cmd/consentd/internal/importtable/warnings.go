@@ -9,6 +9,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/consenttable"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/rules/policy"
 )
 
@@ -80,7 +81,7 @@ func (j *job) warnExpired(ctx context.Context) error {
 	warn := func(counts map[string]int, cause string) {
 		for _, name := range cli.ByCount(counts) {
 			j.cli.Messagef("consentd: warning: %s to %s already expired under %s",
-				cli.CountOf(counts[name], "consent"), name, cause)
+				wording.CountOf(counts[name], "consent"), name, cause)
 		}
 	}
 	warn(byPolicy, "the policy's expires_after")
@@ -94,7 +95,7 @@ func (j *job) warnIneffective() {
 	for _, counts := range j.out.Permissions {
 		if reason := j.whyIneffective(counts.Permission); reason != "" && counts.Consents > 0 {
 			j.cli.Messagef("consentd: warning: %s to %s won't allow its use: %s",
-				cli.CountOf(counts.Consents, "consent"), counts.Permission, reason)
+				wording.CountOf(counts.Consents, "consent"), counts.Permission, reason)
 		}
 	}
 
@@ -111,7 +112,7 @@ func (j *job) warnIneffective() {
 	case j.out.Consents.Superseded > 0:
 		j.cli.Messagef("consentd: warning: consents in %s have no effect: with --updated-at, "+
 			"consents never override opt-outs, even earlier ones. %s",
-			cli.CountOf(j.out.Consents.Superseded, "row"), remedy)
+			wording.CountOf(j.out.Consents.Superseded, "row"), remedy)
 	}
 }
 

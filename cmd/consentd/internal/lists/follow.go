@@ -11,6 +11,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/lib/wording"
+	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/people"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
@@ -18,15 +27,6 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-
-	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
-	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/lists"
-	"github.com/consentd/consentd/people"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // follower records a stream of events.
@@ -106,7 +106,7 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 	if stream.number != 0 {
 		undo = fmt.Sprintf(" (to undo it: consentd import --undo %d)", stream.number)
 	}
-	c.Messagef("consentd: %s recorded, %d rejected%s", cli.CountOf(stream.recorded, "event"),
+	c.Messagef("consentd: %s recorded, %d rejected%s", wording.CountOf(stream.recorded, "event"),
 		stream.leftOut, undo)
 
 	switch {
@@ -116,7 +116,7 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 		return errors.New("all events were rejected")
 	case stream.lostOptOuts > 0:
 		return fmt.Errorf("%s may have no effect, starting at %s: correct the ids, and resend "+
-			"the events", cli.CountOf(stream.lostOptOuts, "opt-out"), stream.firstLost)
+			"the events", wording.CountOf(stream.lostOptOuts, "opt-out"), stream.firstLost)
 	case stream.failsStrict:
 		return cli.SilentExit(cli.ExitUncovered)
 	}
@@ -168,7 +168,7 @@ func (f *follower) run(ctx context.Context, lines <-chan streamLine) error {
 		if f.dropped > 0 && f.open[0].settled && !slices.ContainsFunc(f.open, isUrgent) {
 			return fmt.Errorf("writes have resumed, but %s were dropped from the backlog (only "+
 				"their blocking events were recorded): restart %s",
-				cli.CountOf(f.dropped, "line"), f.resumeText())
+				wording.CountOf(f.dropped, "line"), f.resumeText())
 		}
 		if isLast {
 			break

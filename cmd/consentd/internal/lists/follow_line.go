@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/consentd/consentd/internal/blocking"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
@@ -38,7 +37,7 @@ func (l *streamLine) reopen() {
 		return
 	}
 	l.settled = false
-	_, l.isUrgent = blocking.Part(people.EventOf(l.event))
+	_, l.isUrgent = event.BlockingPart(people.EventOf(l.event))
 }
 
 // isUnreadable reports whether the line may be an opt-out that can't be recorded.

@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/textfile"
 	"github.com/consentd/consentd/lists"
@@ -362,12 +363,12 @@ func (q questions) err() error {
 		rows += one.Rows
 		where := fmt.Sprintf("line %d of %s", one.Line, one.File)
 		if one.Rows > 1 {
-			where = cli.CountOf(one.Rows, "row") + ", first at " + where
+			where = wording.CountOf(one.Rows, "row") + ", first at " + where
 		}
 		answers[i] = fmt.Sprintf("\n  %s (%s)", one.Message, where)
 	}
 	return fmt.Errorf("%s can't be used yet. Resolve the following, and run the command again:%s",
-		cli.CountOf(rows, "row"), strings.Join(answers, ""))
+		wording.CountOf(rows, "row"), strings.Join(answers, ""))
 }
 
 // proofFlags are the flags that supply evidence for a whole list. Hints show placeholders rather

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/lists"
 )
 
@@ -94,7 +95,7 @@ func proofQuestions(f *listFlags, undated int, gaps *proofGaps) []proofQuestion 
 
 	return []proofQuestion{{
 		isMissing: undated > 0 && f.at.IsZero(),
-		text: cli.CountOf(undated, "consent") + " without a date. What is the latest possible " +
+		text: wording.CountOf(undated, "consent") + " without a date. What is the latest possible " +
 			"date, such as 2024-05-25?",
 		set: setTime,
 	}, {

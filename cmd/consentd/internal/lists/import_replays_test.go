@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/lists/importer"
 )
@@ -58,7 +59,7 @@ func wantIgnored(t *testing.T, addr, list, flags string, rows, line int) (stderr
 	}
 
 	want := fmt.Sprintf("still allowed in %s with an undated opt-out (first at list:%d)",
-		cli.CountOf(rows, "row"), line)
+		wording.CountOf(rows, "row"), line)
 	if rows > 0 && !strings.Contains(stderr, want) {
 		t.Errorf("import %s of %q printed %q, want %q", flags, list, stderr, want)
 	}

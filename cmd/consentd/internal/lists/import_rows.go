@@ -12,6 +12,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/answerdiff"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/lists/importer"
@@ -56,7 +57,7 @@ func (out *ImportOutput) lostOptOuts() error {
 	}
 	return fmt.Errorf("%s may have an opt-out that isn't recorded (first at %s): correct the "+
 		"reported rows, and import the list again",
-		cli.CountOf(out.LostOptOuts, "row"), out.firstLost)
+		wording.CountOf(out.LostOptOuts, "row"), out.firstLost)
 }
 
 // rejectOutput describes a rejected row.
@@ -124,7 +125,7 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 	if out.WithoutSaleDay > 0 {
 		i.cli.Messagef("warning: %s without a sale date. A policy with customer_for won't treat "+
 			"these people as existing customers until you record last_sale",
-			cli.CountOf(out.WithoutSaleDay, "row"))
+			wording.CountOf(out.WithoutSaleDay, "row"))
 	}
 	out.Questions.addNotes(i.list, i.flags.answers)
 	i.warnIgnoredOptOuts(ctx, server)
@@ -148,7 +149,7 @@ func (i *importRun) reportUncovered() {
 		}
 		i.cli.Messagef("consentd: %s: correct its spelling and rerun the import (%s, first at "+
 			"%s:%d)", cli.UncoveredText(name.Kind, name.Name, name.IsDenied),
-			cli.CountOf(name.Rows, "row"), name.File, name.Line)
+			wording.CountOf(name.Rows, "row"), name.File, name.Line)
 	}
 }
 
@@ -279,14 +280,14 @@ func (i *importRun) warnIgnoredOptOuts(ctx context.Context, server *client.Clien
 	first := fmt.Sprintf(" (first at %s:%d)", cli.OneLine(found.File), found.Line)
 	if found.Allowed > 0 {
 		i.cli.Messagef("warning: the person is still allowed in %s with an undated opt-out%s, "+
-			"because it repeats an earlier import", cli.CountOf(found.Allowed, "row"), first)
+			"because it repeats an earlier import", wording.CountOf(found.Allowed, "row"), first)
 		first = ""
 	}
 	if found.Unchecked > 0 {
 		cause, _ := i.cli.ErrorText(err)
 		i.cli.Messagef("warning: skipped the check whether the person is still allowed in %s "+
 			"with a repeated, undated opt-out%s. Cause: %s",
-			cli.CountOf(found.Unchecked, "row"), first, cause)
+			wording.CountOf(found.Unchecked, "row"), first, cause)
 	}
 
 	hint := "hint: to record a second opt-out, add its time in a column unsubscribed_at, and " +
@@ -413,7 +414,7 @@ func (i *importRun) printRecorded(w io.Writer, would string) {
 	}
 	if i.withoutEvent > 0 && !i.flags.options.IsBought() {
 		fmt.Fprintf(w, "unanswered:\t%s with neither a consent nor an opt-out\n",
-			cli.CountOf(i.withoutEvent, "row"))
+			wording.CountOf(i.withoutEvent, "row"))
 	}
 	if out.Rejected > 0 {
 		fmt.Fprintln(w, "rejected:")
@@ -433,14 +434,14 @@ func (out *ImportOutput) printUndated(w io.Writer) {
 			name := cli.OneLine(file.Columns[at].Column)
 			fmt.Fprintf(w, "warning: %s without a timestamp can't override an opt-out, and may "+
 				"have expired. If %q is the time of the consent, add --map %q\n",
-				cli.CountOf(out.Undated, "consent"), name, "granted_at="+name)
+				wording.CountOf(out.Undated, "consent"), name, "granted_at="+name)
 			return
 		}
 	}
 
 	fmt.Fprintf(w, "warning: %s without a timestamp can't override an opt-out. If these consents "+
 		"were all given on the --at date, add "+
-		"--new-consents\n", cli.CountOf(out.Undated, "consent"))
+		"--new-consents\n", wording.CountOf(out.Undated, "consent"))
 }
 
 // printShortfalls warns about rows that had less effect than the user may expect.
@@ -454,7 +455,7 @@ func (i *importRun) printShortfalls(w io.Writer) {
 
 	if out.MissedPhones > 0 {
 		fmt.Fprintf(w, "warning: opt-out not recorded for the phone number in %s: %v\n",
-			cli.CountOf(out.MissedPhones, "row"), withMissingFlag(out.missedPhone))
+			wording.CountOf(out.MissedPhones, "row"), withMissingFlag(out.missedPhone))
 	}
 	if out.Undated > 0 {
 		out.printUndated(w)
@@ -481,20 +482,20 @@ func (i *importRun) printProofAdvice(w io.Writer) {
 	switch hasLists := len(out.Lists) > 0; {
 	case hasLists && len(missingProof) > 0:
 		fmt.Fprintf(w, "warning: %s with incomplete proof. If one proof covers the whole list, "+
-			"import it again with %s\n", cli.CountOf(i.proofGaps.consents, "consent"),
+			"import it again with %s\n", wording.CountOf(i.proofGaps.consents, "consent"),
 			strings.Join(missingProof, " "))
 	case !hasLists && out.FromSale > 0:
 		fmt.Fprintf(w, "warning: found %s with address_from_sale=true. Only the seller may use "+
 			"such addresses without consent. If you aren't the seller, record "+
 			"address_from_sale=false\n",
-			cli.CountOf(out.FromSale, "row"))
+			wording.CountOf(out.FromSale, "row"))
 	}
 
 	if i.unversioned > 0 {
 		fmt.Fprintf(w, "warning: %s without a notice version (required if the policy sets "+
 			"min_material). If you know the version, import the list again with --notice-version "+
 			"N\n",
-			cli.CountOf(i.unversioned, "consent"))
+			wording.CountOf(i.unversioned, "consent"))
 	}
 }
 
@@ -508,7 +509,7 @@ func boughtText(o *lists.Options, ignored int) string {
 	return fmt.Sprintf("a bought list grants no consents. Ignored %s with an opt-out or a bounce. "+
 		"If those also apply to you, record them with 'consentd import --method bought_list', "+
 		"and use --dry-run first to see which of your subscribers would be blocked",
-		cli.CountOf(ignored, "row"))
+		wording.CountOf(ignored, "row"))
 }
 
 // add counts a row, and reports it if it was rejected or only partly used.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -119,7 +120,7 @@ func showFiles(c *cli.Context, files []fileOutput, list *lists.Reader, counted b
 			files[i].table(w)
 		}
 		if more := len(files) - maxShownFiles; more > 0 {
-			fmt.Fprintf(w, "and %s (use -o json to see all)\n", cli.CountOf(more, "more file"))
+			fmt.Fprintf(w, "and %s (use -o json to see all)\n", wording.CountOf(more, "more file"))
 		}
 		if leftOut := list.SkippedFiles(); len(leftOut) > 0 {
 			fmt.Fprintf(w, "skipped (not a list): %s\n", strings.Join(leftOut, ", "))
@@ -294,7 +295,7 @@ type eventCounts map[string]int
 func otherChannelsText(rows map[string]int) string {
 	texts := make([]string, 0, len(rows))
 	for _, channel := range cli.ByCount(rows) {
-		texts = append(texts, cli.CountOf(rows[channel], "opt-out")+" from "+channel)
+		texts = append(texts, wording.CountOf(rows[channel], "opt-out")+" from "+channel)
 	}
 	return strings.Join(texts, ", ")
 }

@@ -11,12 +11,11 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/consentd/consentd/cmd/internal/consenttable"
+	"github.com/consentd/consentd/internal/lib/wording"
+	"github.com/consentd/consentd/lists"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-
-	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/cmd/internal/consenttable"
-	"github.com/consentd/consentd/lists"
 )
 
 // tableFlags are the flags of import that have the same meaning in import-table.
@@ -107,7 +106,7 @@ func unclearTableError(table *lists.UnclearTableError, list *lists.Reader, f *im
 	}
 	if hasPurposes {
 		c.notef("If %q doesn't hold purposes, remove --purpose, --map and --skip, and add "+
-			"--permission %s.", described.Purpose, cli.ShellQuote(f.options.Permission))
+			"--permission %s.", described.Purpose, wording.ShellQuote(f.options.Permission))
 	} else {
 		if table.Purpose == "" && len(table.OtherPermissions) == 0 {
 			c.notef("Every row must be about %s. If a column holds purposes, name it with "+
@@ -119,7 +118,7 @@ func unclearTableError(table *lists.UnclearTableError, list *lists.Reader, f *im
 	}
 
 	for i, word := range c.words {
-		c.words[i] = cli.ShellQuote(word)
+		c.words[i] = wording.ShellQuote(word)
 	}
 	return fmt.Errorf("%w. Nothing was recorded. To import the table, run:\n\n  %s\n\n%s", table,
 		strings.Join(c.words, " "), strings.Join(c.notes, "\n"))

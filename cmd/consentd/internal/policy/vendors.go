@@ -10,6 +10,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/fileowner"
 	"github.com/consentd/consentd/internal/gvl"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/vendorlines"
 	"github.com/consentd/consentd/tcf"
@@ -121,7 +122,7 @@ func updateVendors(c *cli.Context, f *vendorsFlags, policyPath, listPath string)
 	}
 	if result.Outdated > 0 {
 		c.Messagef("warning: the policy has outdated entries for %s not selected with --vendor: "+
-			"add --listed to update them", cli.CountOf(result.Outdated, "vendor"))
+			"add --listed to update them", wording.CountOf(result.Outdated, "vendor"))
 	}
 
 	switch {
@@ -265,7 +266,7 @@ func (out *vendorsOutput) table(w io.Writer) {
 	if out.ListVersion != 0 {
 		source = fmt.Sprintf("version %d of the list", out.ListVersion)
 	}
-	vendors := cli.CountOf(out.Vendors, "vendor")
+	vendors := wording.CountOf(out.Vendors, "vendor")
 	if len(out.changes) == 0 {
 		fmt.Fprintf(w, "already up to date with %s (%s)\n", source, vendors)
 		return

@@ -9,10 +9,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/cobra"
-
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/wording"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/spf13/cobra"
 )
 
 // NewCommand returns the command. describe formats an explanation as check --explain does.
@@ -115,11 +115,11 @@ func (r *report) table(w io.Writer) {
 		fmt.Fprintln(w, m.Format(m.File))
 	}
 	if len(r.Errors) > 0 {
-		fmt.Fprintf(w, "%s, so not all tests have run\n", cli.CountOf(len(r.Errors), "error"))
+		fmt.Fprintf(w, "%s, so not all tests have run\n", wording.CountOf(len(r.Errors), "error"))
 		return
 	}
 
-	fmt.Fprintf(w, "%s passed, %d failed\n", cli.CountOf(r.Passed, "test"), r.Failed)
+	fmt.Fprintf(w, "%s passed, %d failed\n", wording.CountOf(r.Passed, "test"), r.Failed)
 	for _, path := range slices.Sorted(maps.Keys(r.Untested)) {
 		if names := r.Untested[path]; len(names) > 0 {
 			fmt.Fprintf(w, "not tested in %s: %s\n", path, strings.Join(names, ", "))

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/wording"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -41,10 +42,10 @@ func reportMissingProof(c *cli.Context, w *recordWrite) {
 	}
 
 	if tenant := c.NamedTenant(); tenant != "" {
-		flags = append(flags, "--tenant "+cli.ShellQuote(tenant))
+		flags = append(flags, "--tenant "+wording.ShellQuote(tenant))
 	}
 	c.Messagef("consentd: %s. To add the proof, run (replace any uppercase placeholders):", cause)
-	c.Messagef("  consentd record evidence %s %s %s", cli.ShellQuote(event.GetSubject()),
+	c.Messagef("  consentd record evidence %s %s %s", wording.ShellQuote(event.GetSubject()),
 		strings.Join(denied, " "), strings.Join(flags, " "))
 }
 
@@ -74,7 +75,7 @@ func proofFlags(proof *consentv1.Evidence, needsVersion bool) (flags, missing []
 		if value == "" {
 			missing = append(missing, name)
 		}
-		flags = append(flags, name+" "+cli.ShellQuote(cmp.Or(value, placeholder)))
+		flags = append(flags, name+" "+wording.ShellQuote(cmp.Or(value, placeholder)))
 	}
 
 	var method string

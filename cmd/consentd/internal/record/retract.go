@@ -8,13 +8,13 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // retractFlags are the flags of record retract and record unlink.
@@ -278,7 +278,7 @@ func linksBetween(
 			return nil, fmt.Errorf("nothing was written: the link created at %s includes %s, and "+
 				"can only be retracted as a whole. Pass all of its ids and then relink the "+
 				"correct ones, or use 'consentd record retract SUBJECT %s'",
-				cli.TimeCell(link.GetEvent().GetOccurredAt()), cli.CountOf(uint64(all), "other id"),
+				cli.TimeCell(link.GetEvent().GetOccurredAt()), wording.CountOf(uint64(all), "other id"),
 				cli.NamedEvent(link.GetRevision(), link.Position))
 		}
 		between = append(between, link)

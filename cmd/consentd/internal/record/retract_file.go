@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -251,7 +252,7 @@ func (r *fileRetraction) lookUpAll(ctx context.Context, ids []linesOfID) ([]*tar
 	if unknown := slices.Concat(unknownByID...); len(unknown) > 0 {
 		return nil, fmt.Errorf("%s:%d: event not found in the id's history (%s in all), for "+
 			"example after an erasure, a restore or a merge: list and filter the events again",
-			r.file, slices.Min(unknown), cli.CountOf(len(unknown), "unknown event"))
+			r.file, slices.Min(unknown), wording.CountOf(len(unknown), "unknown event"))
 	}
 	return targets, nil
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/wording"
 )
 
 // skippedEvents holds the events that can't be retracted, because their id's history is too long.
@@ -65,12 +66,12 @@ func (s *skippedEvents) report(c *cli.Context, file string) error {
 			return cmp.Compare(a.number, b.number)
 		})
 		c.Messagef("%s:%d: skipped %s of %s, whose history is too long for retractions "+
-			"(HISTORY_TOO_LONG)", file, first.number, cli.CountOf(len(t.events), "event"),
-			cli.ShellQuote(id))
+			"(HISTORY_TOO_LONG)", file, first.number, wording.CountOf(len(t.events), "event"),
+			wording.ShellQuote(id))
 		printRemedies(c, t)
 	}
 	return fmt.Errorf("can't retract the events of %s, but the other ids aren't affected: follow "+
-		"the remedies above instead of running this command again", cli.CountOf(len(s.byID), "id"))
+		"the remedies above instead of running this command again", wording.CountOf(len(s.byID), "id"))
 }
 
 // printRemedies prints the commands that take the place of an id's retractions.
@@ -78,14 +79,14 @@ func printRemedies(c *cli.Context, t *target) {
 	command := func(verb string, args ...string) string {
 		words := []string{"consentd record", verb}
 		if c.Tenant() != cli.DefaultTenant {
-			words = append(words, "--tenant", cli.ShellQuote(c.Tenant()))
+			words = append(words, "--tenant", wording.ShellQuote(c.Tenant()))
 		}
 		if strings.HasPrefix(t.id, "-") {
 			words = append(words, "--")
 		}
 		return strings.Join(append(words, args...), " ")
 	}
-	id := cli.ShellQuote(t.id)
+	id := wording.ShellQuote(t.id)
 
 	// A link can be retracted under either of its ids.
 	if len(t.links) > 0 {

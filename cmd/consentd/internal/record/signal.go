@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/privacysignal"
 	"github.com/consentd/consentd/internal/rules"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -175,7 +176,7 @@ func withSubject(c *cli.Context, err error, subject string) error {
 		return err
 	}
 
-	operand := cli.ShellQuote(subject)
+	operand := wording.ShellQuote(subject)
 	if looksLikeFlag := strings.HasPrefix(subject, "-"); looksLikeFlag {
 		operand = "-- " + operand
 	}

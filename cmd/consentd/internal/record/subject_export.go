@@ -11,13 +11,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/cobra"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/consentd/internal/timeflag"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
+	"github.com/spf13/cobra"
 )
 
 // Export formats.
@@ -165,11 +165,11 @@ func exportPerson(ctx context.Context, c *cli.Context, f *exportFlags, ids []str
 	}
 	if n := file.UsesAfterDenials(); n > 0 && f.format != exportJSON {
 		c.Messagef("consentd: the export shows that the data was used after an opt-out (%s)",
-			cli.CountOf(n, "time"))
+			wording.CountOf(n, "time"))
 	}
 	if n := file.LinkedIDs(); n > 0 {
 		c.Messagef("consentd: for %s, only opt-outs were exported. To include all events, pass "+
-			"each id with --also", cli.CountOf(n, "linked id"))
+			"each id with --also", wording.CountOf(n, "linked id"))
 	}
 	return out.Flush()
 }
@@ -232,17 +232,17 @@ func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
 	if err != nil {
 		c.Messagef("consentd: exported %s, up to row %d of the list. To resume, "+
 			"add --skip %[2]d, and append the output (>>)",
-			cli.CountOf(exported, "id"), rows)
+			wording.CountOf(exported, "id"), rows)
 		return err
 	}
 
-	c.Messagef("consentd: exported %s", cli.CountOf(exported, "id"))
+	c.Messagef("consentd: exported %s", wording.CountOf(exported, "id"))
 	if unknown > 0 {
 		c.Messagef("consentd: no record found for %d of the exported ids: check --column and "+
 			"--tenant", unknown)
 	}
 	if failed > 0 {
-		return fmt.Errorf("failed to export %s", cli.CountOf(failed, "row"))
+		return fmt.Errorf("failed to export %s", wording.CountOf(failed, "row"))
 	}
 	return nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/tableflags"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/lists"
 	"github.com/consentd/consentd/people"
@@ -89,7 +90,7 @@ func listHistories(ctx context.Context, c *cli.Context, f *historyFlags) error {
 	counts.report(c)
 	if invalid := len(list.invalidRows); invalid > 0 {
 		return fmt.Errorf("the listing lacks %s: correct or delete each one, and rerun the command",
-			cli.CountOf(invalid, "invalid row"))
+			wording.CountOf(invalid, "invalid row"))
 	}
 	return nil
 }
@@ -115,8 +116,8 @@ func (n *listingCounts) add(listed listedID, events int) {
 // report prints the counts. An id without events may have been altered, as by a spreadsheet that
 // drops leading zeros, and that person's wrong events would then escape the repair.
 func (n *listingCounts) report(c *cli.Context) {
-	c.Messagef("consentd: listed %s of %s", cli.CountOf(n.events, "event"),
-		cli.CountOf(n.known, "id"))
+	c.Messagef("consentd: listed %s of %s", wording.CountOf(n.events, "event"),
+		wording.CountOf(n.known, "id"))
 
 	switch {
 	case n.events == 0:

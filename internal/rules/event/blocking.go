@@ -4,57 +4,53 @@
 // A blocking attribute is a flag set to false, such as the end of a contract, or a relationship
 // other than customer. The Go SDK uses the same definition to timestamp attributes. The state
 // machine doesn't use it, and rejects all attributes during a restore.
-package blocking
+package event
 
-import (
-	"slices"
+import "slices"
 
-	"github.com/consentd/consentd/internal/rules/event"
-)
-
-// Part returns a blocking event unchanged, and any other event with only its blocking attributes.
+// BlockingPart returns a blocking event unchanged, and any other event with only its blocking attributes.
 // found is false if nothing in the event blocks.
-func Part(ev event.Event) (part event.Event, found bool) {
-	if ev.Kind != event.AttributesSet {
+func BlockingPart(ev Event) (part Event, found bool) {
+	if ev.Kind != AttributesSet {
 		return ev, ev.IsDenial()
 	}
 
 	ev.Attributes = blockingAttributes(&ev.Attributes)
-	return ev, ev.Attributes != event.Attributes{}
+	return ev, ev.Attributes != Attributes{}
 }
 
-// IsWhole reports whether an event is entirely blocking, so that Part returns it unchanged.
-func IsWhole(ev *event.Event) bool {
-	part, found := Part(*ev)
+// IsBlocking reports whether an event is entirely blocking, so that Part returns it unchanged.
+func IsBlocking(ev *Event) bool {
+	part, found := BlockingPart(*ev)
 	return found && part.Attributes == ev.Attributes
 }
 
-// AreWhole reports whether IsWhole is true for every event.
-func AreWhole(events []event.SubjectEvent) bool {
-	return !slices.ContainsFunc(events, func(e event.SubjectEvent) bool {
-		return !IsWhole(&e.Event)
+// AreBlocking reports whether IsBlocking is true for every event.
+func AreBlocking(events []SubjectEvent) bool {
+	return !slices.ContainsFunc(events, func(e SubjectEvent) bool {
+		return !IsBlocking(&e.Event)
 	})
 }
 
-// Parts returns the blocking part of each event, omitting events that block nothing.
-func Parts(events []event.SubjectEvent) (parts []event.SubjectEvent) {
+// BlockingParts returns the blocking part of each event, omitting events that block nothing.
+func BlockingParts(events []SubjectEvent) (parts []SubjectEvent) {
 	for _, e := range events {
-		if part, found := Part(e.Event); found {
-			parts = append(parts, event.SubjectEvent{Subject: e.Subject, Event: part})
+		if part, found := BlockingPart(e.Event); found {
+			parts = append(parts, SubjectEvent{Subject: e.Subject, Event: part})
 		}
 	}
 	return parts
 }
 
-func blockingAttributes(all *event.Attributes) event.Attributes {
-	kept := event.Attributes{
+func blockingAttributes(all *Attributes) Attributes {
+	kept := Attributes{
 		GuardianAuthorised: onlyFalse(all.GuardianAuthorised),
 		AddressFromSale:    onlyFalse(all.AddressFromSale),
 		OptOutNoticeGiven:  onlyFalse(all.OptOutNoticeGiven),
 		ContractActive:     onlyFalse(all.ContractActive),
 		Business:           onlyFalse(all.Business),
 	}
-	if all.Relationship != event.RelationshipCustomer {
+	if all.Relationship != RelationshipCustomer {
 		kept.Relationship = all.Relationship
 	}
 	return kept
