@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/internal/localserver"
+	"github.com/consentd/consentd/internal/lib/localserver"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 )

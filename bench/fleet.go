@@ -19,7 +19,7 @@ import (
 
 	"github.com/consentd/consentd/bench/internal/fleet"
 	"github.com/consentd/consentd/bench/report"
-	"github.com/consentd/consentd/internal/serveraddr"
+	"github.com/consentd/consentd/internal/api/serveraddr"
 )
 
 const (

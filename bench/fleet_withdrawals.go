@@ -11,7 +11,7 @@ import (
 
 	"github.com/consentd/consentd/bench/internal/fleet"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 

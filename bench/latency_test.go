@@ -16,7 +16,7 @@ import (
 
 	"github.com/consentd/consentd/bench"
 	"github.com/consentd/consentd/bench/report"
-	"github.com/consentd/consentd/internal/localserver"
+	"github.com/consentd/consentd/internal/lib/localserver"
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/bench/report"
-	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
 )
 
 // monitor collects outcomes from the end of the warm-up to the end of the run.

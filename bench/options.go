@@ -11,7 +11,7 @@ import (
 
 	"github.com/consentd/consentd/bench/report"
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/internal/serveraddr"
+	"github.com/consentd/consentd/internal/api/serveraddr"
 )
 
 // Options configure a measurement.

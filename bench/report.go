@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/bench/report"
-	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"

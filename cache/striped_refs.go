@@ -4,7 +4,7 @@ import (
 	"runtime"
 	"sync/atomic"
 
-	"github.com/consentd/consentd/internal/stripes"
+	"github.com/consentd/consentd/internal/lib/stripes"
 )
 
 // stripedRefs is a reference count that lets close wait for a resource's readers. It also counts

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/consent/clocktest"
+	"github.com/consentd/consentd/internal/test/clocktest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"google.golang.org/protobuf/types/known/durationpb"

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/api/checkcore"
 )
 
 const (

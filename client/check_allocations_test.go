@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/subjectid"
+	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/test/testads"
 	"github.com/consentd/consentd/internal/test/testlong"
 )

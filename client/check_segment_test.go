@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/subjectid"
+	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/test/logtest"
 )
 

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/consentd/consentd/internal/logs"
-	"github.com/consentd/consentd/internal/serveraddr"
+	"github.com/consentd/consentd/internal/api/serveraddr"
+	"github.com/consentd/consentd/internal/lib/logs"
 	"github.com/consentd/consentd/proto/wire"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"

@@ -7,8 +7,8 @@ import (
 
 	"github.com/consentd/consentd/client/internal/serverstate"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/apierrors"
 	"google.golang.org/grpc/connectivity"
 )
 

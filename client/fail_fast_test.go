@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
 	"github.com/consentd/consentd/internal/test/logtest"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/api/checkcore"
 	"github.com/consentd/consentd/internal/test/logtest"
 	"github.com/consentd/consentd/server"
 )

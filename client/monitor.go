@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/client/internal/serverstate"
-	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/api/apierrors"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
 	"google.golang.org/grpc"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"

@@ -5,10 +5,10 @@ import (
 	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/checkcore"
-	"github.com/consentd/consentd/internal/privacysignal"
+	"github.com/consentd/consentd/internal/api/apierrors"
+	"github.com/consentd/consentd/internal/api/checkcore"
 	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/privacysignal"
 	"github.com/consentd/consentd/proto/wire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protopath"

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
 	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/resolver"
 )

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/client/internal/serverstate"
-	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"

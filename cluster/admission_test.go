@@ -15,9 +15,9 @@ import (
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/version"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
-	"github.com/consentd/consentd/store"
 )
 
 // newestCluster returns a cluster in which the leader and one follower have confirmed that all

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/membership/health"
-	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
 	"github.com/consentd/consentd/internal/rules/version"
 )
 

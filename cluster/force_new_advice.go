@@ -11,7 +11,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
-	"github.com/consentd/consentd/internal/repair"
+	"github.com/consentd/consentd/cluster/repair"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/failstop"
 	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/cluster/internal/snapshot"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/hashicorp/raft"
 )
 

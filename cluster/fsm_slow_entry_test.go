@@ -12,9 +12,9 @@ import (
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/version"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
-	"github.com/consentd/consentd/store"
 )
 
 // slowHistory is a file system that can block ledger reads until unblock is called.

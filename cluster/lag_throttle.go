@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/ctxsleep"
-	"github.com/consentd/consentd/internal/freshness"
+	"github.com/consentd/consentd/internal/api/freshness"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 

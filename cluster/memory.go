@@ -10,9 +10,9 @@ import (
 	"github.com/consentd/consentd/cluster/internal/membership/health"
 	"github.com/consentd/consentd/cluster/internal/memgate"
 	"github.com/consentd/consentd/cluster/internal/proposal"
-	"github.com/consentd/consentd/internal/memlimit"
+	"github.com/consentd/consentd/internal/lib/memlimit"
+	"github.com/consentd/consentd/internal/store"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
-	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
 

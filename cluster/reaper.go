@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/consentd/consentd/internal/logs"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/lib/logs"
+	"github.com/consentd/consentd/internal/store"
 )
 
 const (

@@ -7,10 +7,10 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/store"
 )
 
 // signalCluster returns three replicas whose tenant honours Global Privacy Control.

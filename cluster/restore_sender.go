@@ -10,15 +10,15 @@ import (
 	"sync"
 	"time"
 
+	"github.com/consentd/consentd/cluster/internal/eventcount"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/cluster/internal/restore"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/eventcount"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/rules/version"
+	"github.com/consentd/consentd/internal/store"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
-	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
 

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/rules/version"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/consentd/consentd/internal/test/testlong"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
-	"github.com/consentd/consentd/store"
 )
 
 // reportEditor modifies the status reports exchanged between the replicas of a test cluster.

@@ -11,9 +11,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/consentd/consentd/internal/test/testwait"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
-	"github.com/consentd/consentd/store"
 )
 
 // announcingReader is an upload whose declared size differs from its actual size.

@@ -13,7 +13,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/restore"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/store"
 )
 
 var errBackupKey = fmt.Errorf("%w: pseudonym key mismatch: restore the backup into a new cluster "+

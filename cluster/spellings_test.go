@@ -6,11 +6,11 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
-	"github.com/consentd/consentd/internal/subjectid"
 )
 
 // Release 0.1.0 may have recorded a consent under a non-canonical form of an email address.

@@ -8,7 +8,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership/stopnotice"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
-	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
 	"github.com/hashicorp/raft"
 )
 

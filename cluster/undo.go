@@ -8,15 +8,15 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/consentd/consentd/cluster/internal/eventcount"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/eventcount"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/store"
 	"golang.org/x/sync/errgroup"
 )
 

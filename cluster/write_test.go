@@ -13,8 +13,8 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/consentd/consentd/internal/test/testlong"
-	"github.com/consentd/consentd/store"
 )
 
 // A forwarded proposal is never forwarded a second time, and may contain only commands that clients

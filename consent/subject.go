@@ -1,6 +1,6 @@
 package consent
 
-import "github.com/consentd/consentd/internal/subjectid"
+import "github.com/consentd/consentd/consent/subjectid"
 
 // CheckableSubject is a stricter Normalize for checks. It also rejects ids that don't
 // identify a single person's record, such as "undefined", "user-null", or an address with

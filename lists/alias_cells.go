@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/subjectid"
+	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/lists/internal/idlist"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/consentd/consentd/internal/strictjson"
+	"github.com/consentd/consentd/internal/api/strictjson"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 

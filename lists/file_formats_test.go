@@ -7,7 +7,7 @@ import (
 	"testing"
 	"unicode/utf16"
 
-	"github.com/consentd/consentd/internal/textfile"
+	"github.com/consentd/consentd/internal/lib/textfile"
 )
 
 func inUTF16(text string, order binary.AppendByteOrder) string {

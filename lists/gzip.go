@@ -7,7 +7,7 @@ import (
 	"path"
 	"strings"
 
-	"github.com/consentd/consentd/internal/textfile"
+	"github.com/consentd/consentd/internal/lib/textfile"
 )
 
 // isGzip reports whether a file that begins with start should be decompressed. Gzip is disabled if

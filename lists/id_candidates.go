@@ -6,9 +6,9 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/consentd/consentd/consent/subjectid"
+	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/consentd/consentd/internal/subjectid"
-	"github.com/consentd/consentd/internal/textfile"
 )
 
 // This file finds the alternatives to a guessed id column. id_column.go checks them against the

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/subjectid"
+	"github.com/consentd/consentd/consent/subjectid"
 )
 
 // Records looks up ids for [Reader.ConfirmColumn], for one tenant and permission. A method returns

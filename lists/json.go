@@ -13,8 +13,8 @@ import (
 
 	"github.com/tidwall/gjson"
 
-	"github.com/consentd/consentd/internal/strictjson"
-	"github.com/consentd/consentd/internal/textfile"
+	"github.com/consentd/consentd/internal/api/strictjson"
+	"github.com/consentd/consentd/internal/lib/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 

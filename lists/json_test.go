@@ -10,8 +10,8 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/test/testrapid"
-	"github.com/consentd/consentd/internal/textfile"
 )
 
 var forAudit = Options{Format: Auto, Permission: "reco", DenialsOnly: true}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/internal/textfile"
+	"github.com/consentd/consentd/internal/lib/textfile"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/rules/policy"
-	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 

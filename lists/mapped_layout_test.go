@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/internal/textfile"
+	"github.com/consentd/consentd/internal/lib/textfile"
 )
 
 // TestMappedColumns reads one row per case. Each field=value pair becomes a mapped column that

@@ -12,10 +12,10 @@ import (
 	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/dates"
+	"github.com/consentd/consentd/internal/lib/dates"
+	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
-	"github.com/consentd/consentd/internal/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 

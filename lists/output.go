@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/internal/textfile"
+	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/lists/internal/xlsx"
 )
 

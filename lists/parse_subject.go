@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/consentd/consentd/internal/subjectid"
+	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/nyaruka/phonenumbers/v2"
 	"golang.org/x/net/publicsuffix"
 )

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/consentd/consentd/internal/dates"
+	"github.com/consentd/consentd/internal/lib/dates"
 )
 
 // interval is the range of instants that a written time can mean, given its precision and possible

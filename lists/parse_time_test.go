@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/internal/dates"
+	"github.com/consentd/consentd/internal/lib/dates"
 )
 
 // newTimes returns a timeColumn that has observed the given values.

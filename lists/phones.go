@@ -11,7 +11,7 @@ import (
 
 	"github.com/nyaruka/phonenumbers/v2"
 
-	"github.com/consentd/consentd/internal/dates"
+	"github.com/consentd/consentd/internal/lib/dates"
 )
 
 // Phone number errors omit the cell's value, because it identifies a person.

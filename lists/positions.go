@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/consentd/consentd/internal/textfile"
+	"github.com/consentd/consentd/internal/lib/textfile"
 )
 
 // This file reads tables without a header, whose columns the caller names by position.

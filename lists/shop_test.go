@@ -13,11 +13,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
-	"github.com/consentd/consentd/people"
 )
 
 var update = flag.Bool("update", false, "rewrite testdata/shop.golden")

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/consentd/consentd/internal/textfile"
+	"github.com/consentd/consentd/internal/lib/textfile"
 )
 
 // recordStream allows one extra pass over standard input, by spooling everything that is read. The

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/consentd/consentd/internal/textfile"
+	"github.com/consentd/consentd/internal/lib/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/consentd/consentd/internal/textfile"
+	"github.com/consentd/consentd/internal/lib/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 

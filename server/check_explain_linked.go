@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/api/checkcore"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"

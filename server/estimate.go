@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/impact"
 	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/impact"
 	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )

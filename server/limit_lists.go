@@ -2,7 +2,7 @@ package server
 
 import (
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/api/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/changefeed"
 	"github.com/consentd/consentd/server/internal/convert"

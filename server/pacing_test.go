@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/checkcore"
-	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/internal/api/checkcore"
+	"github.com/consentd/consentd/internal/lib/pacer"
 	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"

@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/impact"
-	"github.com/consentd/consentd/internal/retention"
+	"github.com/consentd/consentd/internal/rules/impact"
 	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/rules/retention"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )

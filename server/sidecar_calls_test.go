@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/subjectid"
 	"github.com/consentd/consentd/internal/test/logtest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/auth"

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/api/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"google.golang.org/grpc"

@@ -7,7 +7,7 @@ import (
 	"log/slog"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"

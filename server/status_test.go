@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 )
 

@@ -8,7 +8,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/consentd/consentd/internal/certs"
+	"github.com/consentd/consentd/internal/lib/certs"
 	"github.com/consentd/consentd/server/internal/transport"
 	"google.golang.org/grpc/credentials"
 )

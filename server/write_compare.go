@@ -5,10 +5,10 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/answerdiff"
+	"github.com/consentd/consentd/internal/api/answerdiff"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/impact"
 	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/impact"
 	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )

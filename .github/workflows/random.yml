@@ -22,7 +22,7 @@ jobs:
           fetch-depth: 0 # some tests run the releases beside this version
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: LONG=1 CONSENTD_SEED=$SEED RAPID_SEED=$SEED RAPID_CHECKS=1000 go test -count=1 -timeout=1h ./consent ./store
+      - run: LONG=1 CONSENTD_SEED=$SEED RAPID_SEED=$SEED RAPID_CHECKS=1000 go test -count=1 -timeout=1h ./consent ./internal/store
       - run: env -u CI make test-random SEED="$SEED" # without CI, tests skip the programs that aren't installed
       - run: make chaos CHAOSSEED="$SEED"
   # A test that fails only now and then shows up here, rather than in somebody's pull request.

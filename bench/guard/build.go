@@ -16,7 +16,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/consentd/consentd/cluster/chaos/released"
+	"github.com/consentd/consentd/internal/test/released"
 )
 
 // side is one of the source trees being compared, with its test binaries and benchmark results.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/consentd/consentd/bench/internal/population"
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/store"
 )
 
 // benchmark holds the cluster under test, its data set and its workload.

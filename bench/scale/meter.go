@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/bench/internal/population"
-	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/bench/internal/population"
-	"github.com/consentd/consentd/internal/localserver"
+	"github.com/consentd/consentd/internal/lib/localserver"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"

@@ -5,7 +5,7 @@ import (
 	"io"
 	"testing"
 
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/store"
 )
 
 // TestIDsTurnOver fails if a rule change stops any kind of benchmark id from being deleted.

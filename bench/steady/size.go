@@ -9,8 +9,8 @@ import (
 	"runtime/debug"
 	"time"
 
-	"github.com/consentd/consentd/internal/ctxsleep"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
+	"github.com/consentd/consentd/internal/store"
 )
 
 // quietTime is how long the ledger size must be stable before compactions are considered done.

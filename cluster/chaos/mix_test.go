@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/internal/store"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/store"
 )
 
 // TestProcesses injects faults into clusters of real processes under load. All connections go

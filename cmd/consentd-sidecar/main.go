@@ -6,10 +6,10 @@ import (
 	"os"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/cmd/internal/sidecar"
+	"github.com/consentd/consentd/cmd/internal/cli/sidecarcmd"
 )
 
 // Set by the linker (see tools/packages).
 var version, commit = "devel", "unknown"
 
-func main() { os.Exit(cli.Main(sidecar.NewRoot, cli.NewVersion(version, commit))) }
+func main() { os.Exit(cli.Main(sidecarcmd.NewRoot, cli.NewVersion(version, commit))) }

@@ -8,7 +8,7 @@ package main
 import (
 	"os"
 
-	"github.com/consentd/consentd/cmd/consentd/internal/root"
+	"github.com/consentd/consentd/cmd/internal/cli/root"
 )
 
 // Set by the linker (see the Makefile).

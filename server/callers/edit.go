@@ -16,8 +16,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/consentd/consentd/internal/suggest"
-	"github.com/consentd/consentd/internal/yamldoc"
+	"github.com/consentd/consentd/internal/lib/suggest"
+	"github.com/consentd/consentd/internal/lib/yamldoc"
 )
 
 // tokenPrefix marks tokens, so that secret scanners can find a token in clear text.

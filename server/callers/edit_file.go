@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/consentd/consentd/internal/atomicfile"
-	"github.com/consentd/consentd/internal/fileowner"
+	"github.com/consentd/consentd/internal/lib/atomicfile"
+	"github.com/consentd/consentd/internal/lib/fileowner"
 )
 
 // newFileMode makes the file readable by the server's group.

@@ -15,8 +15,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/consentd/consentd/internal/ctxsleep"
-	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/logs"
 )
 
 // reloadInterval is the polling interval. New contents are used only after two consecutive reads

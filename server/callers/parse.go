@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/consentd/consentd/internal/suggest"
-	"github.com/consentd/consentd/internal/yamldoc"
+	"github.com/consentd/consentd/internal/lib/suggest"
+	"github.com/consentd/consentd/internal/lib/yamldoc"
 	"go.yaml.in/yaml/v3"
 )
 

@@ -10,7 +10,7 @@ import (
 	"hash"
 	"io"
 
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/store"
 )
 
 // streamMagic begins a snapshot stream. store/snapshot.go describes the format.

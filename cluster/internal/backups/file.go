@@ -13,11 +13,11 @@ import (
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/internal/atomicfile"
-	"github.com/consentd/consentd/internal/codec"
-	"github.com/consentd/consentd/internal/durable"
-	"github.com/consentd/consentd/internal/fileowner"
-	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/internal/lib/atomicfile"
+	"github.com/consentd/consentd/internal/lib/codec"
+	"github.com/consentd/consentd/internal/lib/durable"
+	"github.com/consentd/consentd/internal/lib/fileowner"
+	"github.com/consentd/consentd/internal/lib/pacer"
 )
 
 // WriteFile writes a compressed backup to the temporary file named by part, syncs and verifies it,

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/codec"
+	"github.com/consentd/consentd/internal/lib/codec"
 	"github.com/google/go-cmp/cmp"
 )
 

@@ -7,8 +7,8 @@ import (
 	"io"
 	"strings"
 
-	"github.com/consentd/consentd/internal/pacer"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/lib/pacer"
+	"github.com/consentd/consentd/internal/store"
 )
 
 // Info describes a verified backup.

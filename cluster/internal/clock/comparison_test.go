@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/consent/clocktest"
+	"github.com/consentd/consentd/internal/test/clocktest"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"
 )

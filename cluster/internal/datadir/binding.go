@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
-	"github.com/consentd/consentd/internal/repair"
+	"github.com/consentd/consentd/cluster/repair"
 )
 
 // State is a replica's progress toward membership. It only moves forward.

@@ -27,8 +27,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/cluster/internal/peernet"
-	"github.com/consentd/consentd/internal/codec"
-	"github.com/consentd/consentd/internal/durable"
+	"github.com/consentd/consentd/internal/lib/codec"
+	"github.com/consentd/consentd/internal/lib/durable"
 )
 
 // Names in a data directory that other components use.

@@ -7,8 +7,8 @@ import (
 	"syscall"
 
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
-	"github.com/consentd/consentd/internal/repair"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/cluster/repair"
+	"github.com/consentd/consentd/internal/store"
 )
 
 // ErrUnusable is returned when a data directory belongs to another program or node, is in use, or

@@ -11,9 +11,9 @@ import (
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/internal/atomicfile"
-	"github.com/consentd/consentd/internal/durable"
-	"github.com/consentd/consentd/internal/fileowner"
+	"github.com/consentd/consentd/internal/lib/atomicfile"
+	"github.com/consentd/consentd/internal/lib/durable"
+	"github.com/consentd/consentd/internal/lib/fileowner"
 )
 
 // The key file is accessed through package os, because vfs.FS doesn't support file permissions.

@@ -13,8 +13,8 @@ import (
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
 	"github.com/consentd/consentd/cluster/internal/snapshot"
-	"github.com/consentd/consentd/internal/durable"
-	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/lib/durable"
+	"github.com/consentd/consentd/internal/lib/logs"
 	"github.com/hashicorp/raft"
 )
 

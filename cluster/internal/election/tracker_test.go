@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cluster/internal/raftconf"
-	"github.com/consentd/consentd/internal/freshness"
+	"github.com/consentd/consentd/internal/api/freshness"
 	"github.com/consentd/consentd/internal/test/logtest"
 	"github.com/hashicorp/raft"
 )

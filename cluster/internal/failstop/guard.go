@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/lib/logs"
 )
 
 // Guard keeps the first fatal error of a replica. It is safe for concurrent use.

@@ -19,10 +19,10 @@
 package idvariants
 
 import (
+	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/policy"
-	"github.com/consentd/consentd/internal/subjectid"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/store"
 )
 
 // Mapper reads and writes the records of all spellings of an id. It is safe for concurrent use.

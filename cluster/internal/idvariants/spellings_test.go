@@ -8,7 +8,7 @@ import (
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/store"
 )
 
 // TestCopiesToOtherSpellings checks which id variants receive each event in an empty store.

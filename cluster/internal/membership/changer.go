@@ -25,8 +25,8 @@ import (
 	"github.com/consentd/consentd/cluster/internal/peernet"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/store"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
-	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
 

@@ -18,9 +18,9 @@ import (
 	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/consentd/consentd/internal/test/testwait"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
-	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 )

@@ -33,8 +33,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/memlimit"
+	"github.com/consentd/consentd/internal/api/apierrors"
+	"github.com/consentd/consentd/internal/lib/memlimit"
 )
 
 const (

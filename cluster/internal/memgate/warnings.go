@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/consentd/consentd/cluster/internal/restore"
-	"github.com/consentd/consentd/internal/memlimit"
+	"github.com/consentd/consentd/internal/lib/memlimit"
 )
 
 // A warning is cleared only once an extra 1/clearShare of the reserve is free. This hysteresis

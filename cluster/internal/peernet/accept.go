@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/consentd/consentd/internal/certs"
+	"github.com/consentd/consentd/internal/lib/certs"
 )
 
 // A certificate identifies a node by a DNS name that equals the node id, or by a URI whose path

@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
-	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/lib/logs"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/hashicorp/raft"

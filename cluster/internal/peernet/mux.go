@@ -13,9 +13,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/consentd/consentd/internal/certs"
-	"github.com/consentd/consentd/internal/ctxsleep"
-	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/lib/certs"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/logs"
 )
 
 // ErrPlaintext is returned for connections to other machines without TLS, unless plaintext is

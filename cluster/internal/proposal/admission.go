@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/store"
 	"golang.org/x/sync/semaphore"
 )
 

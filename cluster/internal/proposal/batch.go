@@ -10,11 +10,11 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/cluster/internal/election"
+	"github.com/consentd/consentd/cluster/internal/eventcount"
 	"github.com/consentd/consentd/cluster/internal/nodeerr"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/eventcount"
-	"github.com/consentd/consentd/internal/writetrace"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/api/writetrace"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/hashicorp/raft"
 )
 

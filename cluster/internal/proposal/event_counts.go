@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 
+	"github.com/consentd/consentd/cluster/internal/eventcount"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/eventcount"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/hashicorp/raft"
 )
 

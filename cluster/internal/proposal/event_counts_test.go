@@ -6,12 +6,12 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/consentd/consentd/cluster/internal/eventcount"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/eventcount"
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/consentd/consentd/internal/test/logtest"
-	"github.com/consentd/consentd/store"
 )
 
 func erasureCommand(request byte) *store.Command {

@@ -9,8 +9,8 @@ import (
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/writetrace"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/api/writetrace"
+	"github.com/consentd/consentd/internal/store"
 )
 
 // submitRemote sends a batch of commands to the leader. It implements batcher.submit for the

@@ -9,13 +9,13 @@ import (
 	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/codec"
+	"github.com/consentd/consentd/internal/lib/codec"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/store"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
 

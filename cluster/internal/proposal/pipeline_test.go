@@ -17,13 +17,13 @@ import (
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/ctxsleep"
-	"github.com/consentd/consentd/internal/freshness"
+	"github.com/consentd/consentd/internal/api/freshness"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/version"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/consentd/consentd/internal/test/testwait"
-	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/raft"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
-	"github.com/consentd/consentd/internal/writetrace"
+	"github.com/consentd/consentd/internal/api/writetrace"
 	"github.com/hashicorp/raft"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
-	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/lib/logs"
 	"github.com/consentd/consentd/internal/test/raftnet"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/hashicorp/raft"

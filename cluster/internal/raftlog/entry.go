@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/consentd/consentd/internal/codec"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/lib/codec"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/hashicorp/raft"
 	"github.com/klauspost/compress/zstd"
 )

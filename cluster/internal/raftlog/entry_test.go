@@ -6,10 +6,10 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/internal/codec"
+	"github.com/consentd/consentd/internal/lib/codec"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/version"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"
 )

@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/hashicorp/raft"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/hashicorp/raft"
 )
 

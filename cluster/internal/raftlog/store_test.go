@@ -13,10 +13,10 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/internal/codec"
+	"github.com/consentd/consentd/internal/lib/codec"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testrapid"
-	"github.com/consentd/consentd/store"
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"
 	"pgregory.net/rapid"

@@ -13,9 +13,9 @@ import (
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/internal/codec"
-	"github.com/consentd/consentd/internal/durable"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/lib/codec"
+	"github.com/consentd/consentd/internal/lib/durable"
+	"github.com/consentd/consentd/internal/store"
 )
 
 // errDamagedWAL is returned when synced data in Pebble's write-ahead log (WAL) is corrupt or

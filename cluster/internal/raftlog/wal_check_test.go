@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-	"github.com/consentd/consentd/internal/durable"
+	"github.com/consentd/consentd/internal/lib/durable"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/hashicorp/raft"
 )

@@ -16,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/lib/logs"
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 )

@@ -22,9 +22,9 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/ctxsleep"
-	"github.com/consentd/consentd/internal/freshness"
-	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/api/freshness"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/logs"
 )
 
 // Loop periodically renews this replica's freshness proof.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/lib/logs"
 	"github.com/consentd/consentd/internal/test/logtest"
 )
 

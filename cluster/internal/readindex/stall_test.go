@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
 )
 
 func TestStallCancelsWaitingReads(t *testing.T) {

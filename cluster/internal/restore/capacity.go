@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/memlimit"
+	"github.com/consentd/consentd/internal/api/apierrors"
+	"github.com/consentd/consentd/internal/lib/memlimit"
 )
 
 // During a restore, each member holds both the restored and the current state. It needs memory for

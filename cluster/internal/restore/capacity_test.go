@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/memlimit"
+	"github.com/consentd/consentd/internal/lib/memlimit"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )

@@ -6,7 +6,7 @@ import (
 	"io"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/internal/durable"
+	"github.com/consentd/consentd/internal/lib/durable"
 )
 
 // segmentBytes is the size of each segment but the last.

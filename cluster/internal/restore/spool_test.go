@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/internal/durable"
+	"github.com/consentd/consentd/internal/lib/durable"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )

@@ -11,8 +11,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/consentd/consentd/internal/test/raftnet"
-	"github.com/consentd/consentd/store"
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 )

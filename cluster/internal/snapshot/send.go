@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/store"
 )
 
 // outgoingStream streams the current state to a follower. It uses no disk space, except to retain

@@ -7,9 +7,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-	"github.com/consentd/consentd/internal/codec"
-	"github.com/consentd/consentd/internal/durable"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/lib/codec"
+	"github.com/consentd/consentd/internal/lib/durable"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"
 )

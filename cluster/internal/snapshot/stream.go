@@ -9,8 +9,8 @@ import (
 	"io"
 	"strings"
 
-	"github.com/consentd/consentd/internal/codec"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/lib/codec"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/hashicorp/raft"
 )
 

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/consentd/consentd/internal/durable"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/lib/durable"
+	"github.com/consentd/consentd/internal/store"
 	"github.com/hashicorp/raft"
 )
 

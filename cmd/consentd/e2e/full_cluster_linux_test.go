@@ -18,8 +18,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/internal/backoffice/console"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/console"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"

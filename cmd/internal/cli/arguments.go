@@ -4,9 +4,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/internal/checkcore"
-	"github.com/consentd/consentd/internal/serveraddr"
-	"github.com/consentd/consentd/internal/suggest"
+	"github.com/consentd/consentd/internal/api/checkcore"
+	"github.com/consentd/consentd/internal/api/serveraddr"
+	"github.com/consentd/consentd/internal/lib/suggest"
 	"github.com/spf13/cobra"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/consentd/consentd/internal/serveraddr"
+	"github.com/consentd/consentd/internal/api/serveraddr"
 )
 
 // TestUseOfTLS checks which addresses are dialed with TLS. Without credentials TLS is never used,

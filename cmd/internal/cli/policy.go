@@ -10,11 +10,11 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/impact"
+	"github.com/consentd/consentd/internal/api/apierrors"
+	"github.com/consentd/consentd/internal/lib/suggest"
 	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/impact"
 	"github.com/consentd/consentd/internal/rules/policy"
-	"github.com/consentd/consentd/internal/suggest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/status"
 )

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/lib/yamldoc"
 	"github.com/consentd/consentd/internal/rules/policy"
-	"github.com/consentd/consentd/internal/yamldoc"
 )
 
 // UnclassifiedWarning returns the warning about the purposes that ignore objections to marketing

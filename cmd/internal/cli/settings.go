@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/internal/suggest"
+	"github.com/consentd/consentd/internal/lib/suggest"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"

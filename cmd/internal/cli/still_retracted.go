@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/lib/wording"
-	"github.com/consentd/consentd/internal/privacysignal"
+	"github.com/consentd/consentd/internal/rules/privacysignal"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/internal/localserver"
+	"github.com/consentd/consentd/internal/lib/localserver"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/consent/clocktest"
 	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/test/clocktest"
 )
 
 func TestViewAge(t *testing.T) {

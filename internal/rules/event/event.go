@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/midnight"
+	"github.com/consentd/consentd/internal/rules/midnight"
 )
 
 // Method is the way in which a consent was obtained. The values match the proto enum.

@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/lib/yamldoc"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/version"
-	"github.com/consentd/consentd/internal/yamldoc"
 )
 
 // checkBases rejects bases that can never allow anything, and requires consent to be listed first.

@@ -4,10 +4,10 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/consentd/consentd/internal/lib/yamldoc"
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/vendorlines"
 	"github.com/consentd/consentd/internal/rules/version"
-	"github.com/consentd/consentd/internal/vendorlines"
-	"github.com/consentd/consentd/internal/yamldoc"
 	"go.yaml.in/yaml/v3"
 )
 

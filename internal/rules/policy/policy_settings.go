@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/lib/yamldoc"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/version"
-	"github.com/consentd/consentd/internal/yamldoc"
 	"go.yaml.in/yaml/v3"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/vendorlines"
 	"github.com/consentd/consentd/internal/rules/version"
-	"github.com/consentd/consentd/internal/vendorlines"
 	"go.yaml.in/yaml/v3"
 )
 

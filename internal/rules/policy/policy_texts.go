@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/internal/yamldoc"
+	"github.com/consentd/consentd/internal/lib/yamldoc"
 	"go.yaml.in/yaml/v3"
 )
 

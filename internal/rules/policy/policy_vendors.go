@@ -5,8 +5,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/consentd/consentd/internal/rules/vendorlines"
 	"github.com/consentd/consentd/internal/rules/version"
-	"github.com/consentd/consentd/internal/vendorlines"
 	"github.com/consentd/consentd/tcf"
 	"go.yaml.in/yaml/v3"
 )

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/consentd/consentd/internal/memlimit"
+	"github.com/consentd/consentd/internal/lib/memlimit"
 )
 
 // FillMemory makes a replica consider its memory full, by lowering RLIMIT_DATA until less than the

@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/version"
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/store"
 )
 
 // policyFormat is a policy template that is valid under every rules version.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/internal/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
 )
 
 // Each direction buffers up to maxChunks reads of chunkBytes each.

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/consentd/consentd/internal/textfile"
+	"github.com/consentd/consentd/internal/lib/textfile"
 )
 
 // maxColumns is the maximum number of columns in a sheet.

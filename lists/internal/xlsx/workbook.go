@@ -14,7 +14,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/consentd/consentd/internal/textfile"
+	"github.com/consentd/consentd/internal/lib/textfile"
 )
 
 // The size limits for a workbook's shared parts, which are kept in memory. Sheets are read as a

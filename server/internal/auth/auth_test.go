@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/transport"

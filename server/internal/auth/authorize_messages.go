@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/internal/protoevent"
+	"github.com/consentd/consentd/internal/api/protoevent"
 	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"

@@ -23,7 +23,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/lib/logs"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/callers"

@@ -17,10 +17,10 @@ import (
 	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
-	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/rpcerror"

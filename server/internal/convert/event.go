@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/checkcore"
-	"github.com/consentd/consentd/internal/protoevent"
+	"github.com/consentd/consentd/consent/subjectid"
+	"github.com/consentd/consentd/internal/api/checkcore"
+	"github.com/consentd/consentd/internal/api/protoevent"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
-	"github.com/consentd/consentd/internal/subjectid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )

@@ -17,8 +17,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/internal/api/apierrors"
+	"github.com/consentd/consentd/internal/lib/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/listlimit"

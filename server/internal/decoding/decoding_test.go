@@ -7,8 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/consentd/consentd/internal/checkcore"
-	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/internal/api/checkcore"
+	"github.com/consentd/consentd/internal/lib/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/checkcount"

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/internal/lib/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/listlimit"

@@ -3,8 +3,8 @@ package decoding
 import (
 	"context"
 
-	"github.com/consentd/consentd/internal/checkcore"
-	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/internal/api/checkcore"
+	"github.com/consentd/consentd/internal/lib/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/encoding/protowire"
 )

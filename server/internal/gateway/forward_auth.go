@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/checkcore"
+	"github.com/consentd/consentd/internal/api/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/grpc/status"

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/lib/logs"
 )
 
 // defaultChange is the default duration of a setting override.

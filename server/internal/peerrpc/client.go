@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/writetrace"
+	"github.com/consentd/consentd/internal/api/writetrace"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/transport"

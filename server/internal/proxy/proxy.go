@@ -25,7 +25,7 @@ package proxy
 import (
 	"time"
 
-	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/internal/lib/pacer"
 	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/propagation"
 	"github.com/consentd/consentd/server/internal/readview"

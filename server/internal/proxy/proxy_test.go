@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/pacer"
+	"github.com/consentd/consentd/internal/lib/pacer"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/readview"

@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/ignoredsignals"
+	"github.com/consentd/consentd/internal/api/ignoredsignals"
+	"github.com/consentd/consentd/internal/lib/stripes"
 	"github.com/consentd/consentd/internal/rules/policy"
-	"github.com/consentd/consentd/internal/stripes"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/prometheus/client_golang/prometheus"

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/consentd/consentd/internal/atomicfile"
+	"github.com/consentd/consentd/internal/lib/atomicfile"
 )
 
 const (

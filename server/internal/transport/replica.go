@@ -10,7 +10,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/consentd/consentd/internal/apierrors"
+	"github.com/consentd/consentd/internal/api/apierrors"
 )
 
 // replicaProtocol is the ALPN protocol that replicas request to use peer certificates on the API

@@ -14,9 +14,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/consentd/consentd/internal/certs"
-	"github.com/consentd/consentd/internal/ctxsleep"
-	"github.com/consentd/consentd/internal/logs"
+	"github.com/consentd/consentd/internal/lib/certs"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
+	"github.com/consentd/consentd/internal/lib/logs"
 	"google.golang.org/grpc/credentials"
 )
 

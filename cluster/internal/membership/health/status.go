@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/consentd/consentd/internal/repair"
+	"github.com/consentd/consentd/cluster/repair"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"

@@ -10,9 +10,9 @@ import (
 
 	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/raftfix"
+	"github.com/consentd/consentd/cluster/repair"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/apierrors"
-	"github.com/consentd/consentd/internal/repair"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )

@@ -13,7 +13,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/membership/clonecheck"
 	"github.com/consentd/consentd/cluster/internal/membership/peerstate"
 	"github.com/consentd/consentd/cluster/internal/raftlog"
-	"github.com/consentd/consentd/internal/repair"
+	"github.com/consentd/consentd/cluster/repair"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/hashicorp/raft"

@@ -1,0 +1,192 @@
+package console
+
+import (
+	"context"
+	"maps"
+	"net/http"
+	"path"
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/cmd/internal/backoffice/importer"
+	"github.com/consentd/consentd/cmd/internal/backoffice/people"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/lists"
+)
+
+// recordData is the template data for an import preview.
+type recordData struct {
+	listData
+	Part     string
+	Sequence int // number of earlier imports; detects a duplicate submission
+	Ways     []deniedChannel
+
+	Changes []listChange
+	// Blocked lists the ids that would lose a permission because of a purchased list. "" stands for
+	// linked ids that aren't in the list.
+	Blocked          []string
+	OverridesOptOuts bool // somebody who had opted out becomes allowed
+	IsUnclear        bool // some decisions couldn't be read
+}
+
+// listChange counts the people whose decision for a permission would change after an import.
+type listChange struct {
+	Permission                string // the permission's title
+	Allowed, OptedOut, Denied int    // as in importer.Change
+	KnowsOptedOut             bool   // false for older servers, which don't report OptedOut
+}
+
+// deniedChannel counts the people in a list who opt out of a channel that the list isn't about,
+// such as phone calls in an email list.
+type deniedChannel struct {
+	Way       string // display text, such as "by phone"
+	People    int
+	IsUnknown bool // the policy has no permission for this channel
+}
+
+// previewList shows what importing a checked list would change. It first computes the changed
+// decisions in a background task.
+func previewList(r *request, now listCheck, check *listCheck) error {
+	part := path.Base(r.URL.Path)
+	changes := now.changes[part]
+	switch {
+	case now.stop != nil:
+		return r.redirect(now.path + "/running")
+	case now.result == nil, now.result.IsUnclear:
+		return r.redirect(now.path)
+	case now.hasImported(part):
+		// The user navigated back to the preview after the import.
+		return r.render(http.StatusOK, "list-record-done", r.describeCheck(&now))
+	case changes == nil && now.files != nil:
+		return r.beginComparison(&now, check, part)
+	}
+
+	words := r.words(0)
+	data := recordData{
+		listData: r.describeCheck(&now),
+		Part:     part,
+		Sequence: len(now.recorded),
+		Ways:     deniedChannels(words, now.result.others),
+	}
+	if part == recordOptOuts {
+		data.Consents = 0
+	}
+	if changes != nil {
+		data.setChanges(words, changes)
+	}
+	return r.render(http.StatusOK, "list-record", data)
+}
+
+// deniedChannels describes the opt-outs from channels other than the list's own.
+func deniedChannels(words *people.Renderer, byChannel map[string]peopleSet) (ways []deniedChannel) {
+	pol := words.Policy()
+	for _, channel := range slices.Sorted(maps.Keys(byChannel)) {
+		hasChannel := func(p policy.Permission) bool { return p.Channel == channel }
+		ways = append(ways, deniedChannel{
+			Way:       words.Channel(channel),
+			People:    len(byChannel[channel]),
+			IsUnknown: pol != nil && !slices.ContainsFunc(pol.Permissions, hasChannel),
+		})
+	}
+	return ways
+}
+
+// setChanges fills in the changed decisions, in policy order.
+func (data *recordData) setChanges(words *people.Renderer, changes *importer.Changes) {
+	data.IsUnclear = changes.Incomplete
+	data.Blocked = changes.Blocked
+
+	for _, name := range words.Permissions() {
+		for _, change := range changes.Permissions {
+			if change.Permission != name {
+				continue
+			}
+
+			shown := listChange{
+				Permission: words.Permission(name),
+				Allowed:    change.Allowed,
+				Denied:     change.Denied,
+			}
+			if change.OptedOut != nil {
+				shown.OptedOut, shown.KnowsOptedOut = *change.OptedOut, true
+			}
+			data.Changes = append(data.Changes, shown)
+			data.OverridesOptOuts = data.OverridesOptOuts || shown.OptedOut > 0
+		}
+	}
+}
+
+// beginComparison starts the comparison, and redirects to the progress page.
+func (r *request) beginComparison(now, check *listCheck, part string) error {
+	checks := &r.console.checks
+	ctx, err := checks.reserve(r.session.ended, check)
+	if err != nil {
+		return err
+	}
+	checks.update(func() { check.task, check.rows, check.done = "", 0, 0 })
+
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		changes := r.console.compareList(ctx, now.upload, check, part)
+
+		checks.update(func() {
+			check.next = check.path
+			if wasStopped := ctx.Err() != nil; wasStopped {
+				return
+			}
+			check.next += "/" + part
+
+			// Copy on write, because concurrent requests may still be reading the old map.
+			known := map[string]*importer.Changes{part: changes}
+			maps.Copy(known, check.changes)
+			check.changes = known
+		})
+		checks.release(check, nil, nil)
+	}()
+
+	// Wait briefly, so that a small list skips the progress page.
+	select {
+	case <-done:
+	case <-time.After(time.Second):
+	}
+	return r.redirect(now.path + "/running")
+}
+
+// compareList returns the decisions that an import would change. The part argument selects the
+// whole list (recordAll) or only its opt-outs (recordOptOuts). Changes.Blocked is limited to ids
+// from purchased lists. On error, the result is marked as incomplete.
+func (c *Console) compareList(
+	ctx context.Context, u upload, check *listCheck, part string,
+) *importer.Changes {
+	list, err := u.open(ctx, part)
+	if err != nil {
+		return &importer.Changes{Incomplete: true}
+	}
+	defer list.Close() //nolint:errcheck // it is in memory
+
+	bought := peopleSet{}
+	rows := 0
+	visit := func(row *lists.Row) {
+		if u.optionsOf(row.List).IsBought() {
+			for _, event := range row.Events {
+				bought.add(event.GetSubject())
+				bought.add("") // in Changes.Blocked, "" stands for linked ids outside the list
+			}
+		}
+
+		rows++
+		if rows%1000 == 0 {
+			done, total := list.Progress()
+			share := float64(done) / float64(max(1, total))
+			c.checks.update(func() { check.rows, check.done = rows, share })
+		}
+	}
+
+	options := importer.Options{Tenant: c.o.Tenant, RefusalsOnly: part == recordOptOuts}
+	changes, _ := importer.Compare(ctx, check.owner.client.ForTenant(c.o.Tenant), list, options, visit)
+
+	// Keep only the ids from bought lists: bought.add returns true for ids not yet in the set.
+	changes.Blocked = slices.DeleteFunc(changes.Blocked, bought.add)
+	return changes
+}

@@ -1,0 +1,379 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"html/template"
+	"math"
+	"net/http"
+	"net/url"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/internal/backoffice/people"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/lib/ctxsleep"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// outcome is the result of one write. The session caches outcomes by request id, so that
+// resubmitting a form shows the same page without writing again.
+type outcome struct {
+	person
+	*action
+	RequestID string
+
+	// mutex protects the fields below.
+	mutex sync.Mutex
+	// Events are the form's events. An opt-out that takes effect now has no timestamp until it is
+	// written.
+	Events []*consentv1.Event
+	// attempt is closed when the current write attempt finishes. It is nil if no attempt is in
+	// flight.
+	attempt chan struct{}
+	// sent is when the form was first sent, by the servers' clock. It is zero if that is unknown.
+	sent    time.Time
+	isRetry bool  // an earlier attempt failed
+	inDoubt bool  // an attempt may have been committed
+	err     error // error of the last attempt
+	// Reply is nil before the write has succeeded.
+	Reply *consentv1.WriteEventsResponse
+	// Receipt is the erasure receipt. It is nil if the caller lacks the read role.
+	Receipt *people.Receipt
+	// everywhereAt is when the write is in effect everywhere, by the local clock. It is zero if the
+	// server didn't say.
+	everywhereAt time.Time
+}
+
+// Done returns the heading of the result page. It depends on the recorded event, because the "Stop
+// everything" form records either a withdrawal or an objection.
+func (o *outcome) Done() phrase {
+	if o.Events[0].GetKind() == consentv1.EventKind_EVENT_KIND_WITHDRAWN {
+		return phrase{"The withdrawal is recorded", "Der Widerruf ist erfasst"}
+	}
+	return o.action.Done
+}
+
+// record writes a form's events exactly once, and redirects to the outcome page.
+func (r *request) record(events []*consentv1.Event) error {
+	requestID := r.PostFormValue("request_id")
+	if _, err := uuid.Parse(requestID); err != nil {
+		return &mistakeError{
+			"This form is incomplete: open it again",
+			"Dieses Formular ist unvollständig: bitte neu öffnen",
+		}
+	}
+	now := r.console.clock.now()
+	a := r.action()
+
+	// An id without a record may be a typo, so ask the user to confirm it before the first write.
+	_, isSent := r.session.outcomes.Load(requestID)
+	if !isSent && r.PostFormValue("unknown") == "" && r.isUnknown(r.who.ID) {
+		mistake := r.say(phrase{
+			"Say whether this is the right person", "Bitte sagen, ob das die richtige Person ist",
+		})
+		if a.Name == actionErase {
+			return r.renderForm(http.StatusBadRequest, mistake)
+		}
+		return r.preview(http.StatusBadRequest, events, mistake)
+	}
+
+	next := &outcome{person: r.who, action: a, RequestID: requestID, Events: events, sent: now}
+	if first := r.firstSent(); !first.IsZero() {
+		next.sent = first
+		next.isRetry = true
+	}
+	kept, _ := r.session.outcomes.LoadOrStore(requestID, next)
+	o := kept.(*outcome) //nolint:errcheck // the only type in the map
+
+	// The write continues if the browser disconnects, or the page times out.
+	select {
+	case <-o.begin(r):
+		o.awaitEverywhere(r.Context())
+	case <-r.Context().Done():
+	}
+	return r.showAttempt(o)
+}
+
+// awaitEverywhere waits until a recorded write is in effect everywhere, if that happens before the
+// page's deadline. Under a longer staleness bound, the result page names the remaining time instead.
+func (o *outcome) awaitEverywhere(ctx context.Context) {
+	o.mutex.Lock()
+	at := o.everywhereAt
+	o.mutex.Unlock()
+
+	if deadline, _ := ctx.Deadline(); at.Before(deadline) {
+		_ = ctxsleep.For(ctx, time.Until(at)) // the write is recorded in any case
+	}
+}
+
+// Propagation returns the result page's sentence about when the write is in effect everywhere.
+func (o *outcome) Propagation() phrase {
+	left := time.Until(o.everywhereAt)
+	switch {
+	case o.everywhereAt.IsZero():
+		return phrase{}
+	case left <= 0:
+		return phrase{"It is in effect everywhere.", "Es wirkt überall."}
+	}
+
+	seconds := max(2, int(math.Ceil(left.Seconds()))) // the sentences use the plural
+	return phrase{
+		fmt.Sprintf("It usually takes effect at once, and everywhere within %d seconds.", seconds),
+		fmt.Sprintf("Es wirkt meist sofort, und spätestens in %d Sekunden überall.", seconds),
+	}
+}
+
+// showAttempt responds to a form according to the state of its write.
+func (r *request) showAttempt(o *outcome) error {
+	o.mutex.Lock()
+	defer o.mutex.Unlock()
+
+	// If the request id has expired, show the form or its preview again with a new request id.
+	isExpired := errors.Is(o.err, consent.ErrRequestExpired)
+	switch {
+	case o.Reply != nil:
+		return r.redirect(r.who.Path + "/recorded/" + o.RequestID)
+	case isExpired && o.Name != actionErase:
+		r.PostForm.Set("late", "yes")
+		if o.inDoubt {
+			r.PostForm.Set("late", "doubt")
+		}
+		return r.goToPreview()
+	case isExpired && o.inDoubt:
+		return o.err
+	case isExpired:
+		return r.renderForm(http.StatusConflict, r.say(phrase{
+			"This page was open for too long: please click again",
+			"Diese Seite war zu lange offen: bitte noch einmal klicken",
+		}))
+	}
+
+	// Store the time of the first submission in the form, because it may be resubmitted from
+	// another session.
+	if !o.sent.IsZero() {
+		r.PostForm.Set("sent", o.sent.Format(time.RFC3339Nano))
+	}
+	if o.attempt != nil {
+		// The write is still in progress.
+		return &client.WriteError{
+			RequestID: o.RequestID,
+			Unknown:   true,
+			Err:       errors.New("write still in progress"),
+		}
+	}
+	return o.err
+}
+
+// begin starts a write attempt, unless one is running or has succeeded. The returned channel is
+// closed when the attempt ends.
+func (o *outcome) begin(r *request) <-chan struct{} {
+	o.mutex.Lock()
+	defer o.mutex.Unlock()
+
+	if o.attempt != nil {
+		return o.attempt
+	}
+	ended := make(chan struct{})
+	if o.Reply != nil {
+		close(ended)
+		return ended
+	}
+
+	o.attempt = ended
+	events := o.Events
+	if o.isRetry {
+		events = datedDenials(events, o.sent)
+	}
+	ctx := context.WithoutCancel(r.Context())
+	go func() {
+		reply, receipt, err := o.write(ctx, r, events)
+		if errors.Is(err, consent.ErrRequestReused) {
+			// The first attempt was committed after all. Resend its original events to get the
+			// result.
+			reply, receipt, err = o.write(ctx, r, o.Events)
+		}
+
+		o.mutex.Lock()
+		defer o.mutex.Unlock()
+
+		// If any attempt may have been committed, report the outcome of later failures as unknown
+		// too.
+		if failed, found := errors.AsType[*client.WriteError](err); found {
+			o.inDoubt = o.inDoubt || failed.Unknown
+			failed.Unknown = o.inDoubt
+		}
+
+		o.err = err
+		o.isRetry = true
+		o.attempt = nil
+		if err == nil {
+			o.Reply = reply
+			o.Receipt = receipt
+			o.Events = stamped(events, reply)
+		}
+		if within := reply.GetEverywhereWithin(); within != nil {
+			o.everywhereAt = time.Now().Add(within.AsDuration())
+		}
+		close(ended)
+	}()
+	return ended
+}
+
+// write writes events under the form's request id. It waits only for the commit, because the
+// staleness bound may be longer than a page can wait.
+func (o *outcome) write(
+	ctx context.Context, r *request, events []*consentv1.Event,
+) (*consentv1.WriteEventsResponse, *people.Receipt, error) {
+	return r.write(ctx, &consentv1.WriteEventsRequest{
+		RequestId: o.RequestID,
+		Events:    events,
+		Compare:   true,
+		WaitFor:   consentv1.WaitFor_WAIT_FOR_COMMITTED,
+	})
+}
+
+// mayBeRecorded reports whether a write attempt is in flight, or may have been committed without a
+// response.
+func (o *outcome) mayBeRecorded() bool {
+	o.mutex.Lock()
+	defer o.mutex.Unlock()
+	return o.attempt != nil || o.inDoubt
+}
+
+// firstSent returns when a resubmitted form was first submitted, or the zero time.
+func (r *request) firstSent() time.Time {
+	at, _ := time.Parse(time.RFC3339Nano, r.PostFormValue("sent")) // zero if there is an error
+	return at
+}
+
+// datedDenials returns the events with at as the timestamp of each undated blocking event. Erasures
+// stay undated, because they must cover everything up to the time they are executed.
+func datedDenials(events []*consentv1.Event, at time.Time) []*consentv1.Event {
+	if at.IsZero() {
+		return events
+	}
+	dated := make([]*consentv1.Event, len(events))
+	for i, e := range events {
+		dated[i] = proto.CloneOf(e)
+		if e.GetOccurredAt() == nil && people.EventOf(e).IsDenial() &&
+			e.GetKind() != consentv1.EventKind_EVENT_KIND_ERASED {
+			dated[i].OccurredAt = timestamppb.New(at)
+		}
+	}
+	return dated
+}
+
+// serverClock estimates the servers' time from their responses. The local clock may lag, which
+// could date an opt-out before the consent that it withdraws. For the same reason, the estimate
+// follows the server whose clock is furthest ahead.
+type serverClock struct {
+	mutex   sync.Mutex
+	stamp   time.Time
+	askedAt time.Time // local time before the request, so that the estimate never lags
+}
+
+// now returns the estimated server time, or the zero time before the first response.
+func (c *serverClock) now() time.Time {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	if c.stamp.IsZero() {
+		return time.Time{}
+	}
+	return c.stamp.Add(time.Since(c.askedAt))
+}
+
+// update records a response's timestamp, and the local time at which its request was sent.
+func (c *serverClock) update(stamp *timestamppb.Timestamp, askedAt time.Time) {
+	if stamp == nil {
+		return
+	}
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	at := stamp.AsTime()
+	if c.stamp.IsZero() || at.Sub(c.stamp) > askedAt.Sub(c.askedAt) {
+		c.stamp, c.askedAt = at, askedAt
+	}
+}
+
+// write sends a write. For an erasure, it also returns the receipt if the caller has the read role.
+func (r *request) write(
+	ctx context.Context, write *consentv1.WriteEventsRequest,
+) (reply *consentv1.WriteEventsResponse, receipt *people.Receipt, err error) {
+	write.Tenant = r.console.o.Tenant
+	askedAt := time.Now()
+	defer func() { r.console.clock.update(reply.GetStamp(), askedAt) }()
+	if write.GetEvents()[0].GetKind() != consentv1.EventKind_EVENT_KIND_ERASED {
+		reply, err = r.session.client.Write(ctx, write)
+		return reply, nil, err
+	}
+	reply, receipts, err := r.tenant().Erase(ctx, write)
+	if len(receipts) == 0 {
+		return reply, nil, err
+	}
+	return reply, &receipts[0], err
+}
+
+// outcome returns the successful write with the given request id for the current person, or nil.
+func (r *request) outcome(requestID string) *outcome {
+	kept, _ := r.session.outcomes.Load(requestID)
+	if o, found := kept.(*outcome); found && o.ID == r.who.ID && o.isRecorded() {
+		return o
+	}
+	return nil
+}
+
+func (o *outcome) isRecorded() bool {
+	o.mutex.Lock()
+	defer o.mutex.Unlock()
+	return o.Reply != nil
+}
+
+// showOutcome shows the events that a form recorded. The page is available until the session ends.
+func showOutcome(r *request) error {
+	o := r.outcome(r.PathValue("request"))
+	if o == nil {
+		return errNotFound
+	}
+
+	data := struct {
+		*outcome
+		Words     *people.Renderer
+		Missing   []missing
+		Remaining []people.AnswerText // see stillAllowed
+		// Unconfirmed is a URL query that prefills the form for confirming the recorded consents.
+		Unconfirmed template.URL
+		New         *person // the person's new address
+		Entries     []people.EventText
+		Denied      int // number of uses that weren't allowed
+	}{outcome: o, Words: r.words(0)}
+
+	var linked string
+	data.Entries, linked = describeWrite(data.Words, o.Events)
+	if linked != "" {
+		data.New = &person{linked, r.pathOf(linked, linked)}
+	}
+
+	// Ignore read errors, because the events are already recorded.
+	if file, err := r.tenant().Read(r.Context(), o.ID); err == nil {
+		data.Denied = len(file.Subjects[0].Denied)
+	}
+
+	data.Remaining = stillAllowed(data.Words, o.Reply, o.Events[0])
+	data.Missing = findMissing(data.Words, o.Reply, o.Events)
+	unconfirmed := url.Values{}
+	for _, m := range data.Missing {
+		if m.Why == "" {
+			unconfirmed.Add("scope", m.Permission)
+			unconfirmed.Set("proof", o.Events[len(o.Events)-1].GetEvidence().GetReference())
+		}
+	}
+	data.Unconfirmed = template.URL(unconfirmed.Encode())
+	return r.render(http.StatusOK, "recorded", data)
+}

@@ -1,0 +1,445 @@
+// Package importer records the events from mailing lists. It provides the logic of 'consentd
+// import' to other applications.
+package importer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/internal/backoffice/people"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/lists"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	statuspb "google.golang.org/genproto/googleapis/rpc/status"
+)
+
+const (
+	maxNames     = 100 // maximum length of Summary.Uncovered
+	progressRows = 100 // rows between progress updates
+)
+
+// Options configure an import.
+type Options struct {
+	// Tenant is the tenant in which to look up existing blocking events, so that data exported from
+	// another tenant can't override them: see lists.Reader.KeepDenials. Empty means the server's
+	// default tenant.
+	Tenant string
+	// ValidateOnly performs a dry run, in which each row is evaluated independently.
+	ValidateOnly bool
+	// RefusalsOnly records only the events that IsRefusal accepts, so the refuse role is
+	// sufficient.
+	RefusalsOnly bool
+	// Interrupted, if set, is called with the cause before an interrupted import resumes.
+	Interrupted func(error)
+}
+
+// Counts tallies an import's rows by outcome. Each row counts once, under the first outcome that
+// applies: rejected if it is invalid, written if any of its events changed the record, superseded
+// if an existing event overrides any of them, and otherwise unchanged. Partial counts the accepted
+// rows from which only the blocking events were used.
+type Counts struct {
+	Rows       int            `json:"rows"`
+	Written    int            `json:"written"`
+	Unchanged  int            `json:"unchanged"`
+	Superseded int            `json:"superseded"`
+	Rejected   int            `json:"rejected"`
+	ByReason   map[string]int `json:"by_reason"` // rejected rows by reason
+	Revision   string         `json:"revision"`
+	Number     uint64         `json:"number,omitempty"` // identifies the import for an undo
+	Partial    int            `json:"partial"`
+	// LostOptOuts counts the rows that have, or may have, an opt-out that isn't recorded.
+	LostOptOuts int `json:"lost_opt_outs,omitempty"`
+	// StillRetracted counts the rows that have an entry in Row.StillRetracted.
+	StillRetracted int `json:"still_retracted,omitempty"`
+}
+
+// Contents summarizes the events in the accepted rows.
+type Contents struct {
+	// Events counts the events for the list's permission by kind, excluding copies made for other
+	// ids or scopes.
+	Events map[string]int `json:"events"`
+	// Undated counts the consents without an explicit timestamp. Any blocking event overrides them.
+	Undated int `json:"undated_consents"`
+	// FromSale counts the addresses that customers gave during a purchase. Only the seller may use
+	// them without consent.
+	FromSale int `json:"addresses_from_sale"`
+	// OtherChannels counts the opt-outs from channels other than the permission's, by channel.
+	OtherChannels map[string]int `json:"other_channels,omitempty"`
+	// UnknownChannels lists the OtherChannels that aren't in the policy. Their opt-outs are
+	// recorded, and take effect if the channel is added.
+	UnknownChannels []string `json:"unknown_channels,omitempty"`
+}
+
+// Summary is the result of an import.
+type Summary struct {
+	Counts
+	Contents
+
+	Uncovered []UncoveredName // sorted by row count, descending
+	// IsRestored is set if a backup was restored during the import. Consents imported before the
+	// restore are then missing.
+	IsRestored bool
+	// Done and Total report read progress. See lists.Reader.Progress.
+	Done, Total int64
+}
+
+// UncoveredName is a name in an imported list that no policy defines. Events that refer only to
+// that name change no decision.
+type UncoveredName struct {
+	Kind string `json:"kind"` // tenant, permission, purpose or channel
+	Name string `json:"name"`
+	Rows int    `json:"rows"`
+	File string `json:"file"` // first occurrence
+	Line int    `json:"line"`
+
+	IsDenied bool `json:"-"` // an imported blocking event uses this name
+}
+
+// Row is a list row and its import result.
+type Row struct {
+	lists.Row
+	Effects []consentv1.Effect // one per event
+	Refused *statuspb.Status   // why the server refused the row, or nil
+	// StillRetracted lists the blocking events that have no effect, because they equal a retracted
+	// event.
+	StillRetracted []*consentv1.StillRetracted
+}
+
+// Reason returns the row's rejection code in upper snake case, or "" if the row was accepted.
+func (r *Row) Reason() string {
+	switch unusable, ok := errors.AsType[*lists.RowError](r.Err); {
+	case ok:
+		return unusable.Reason()
+	case r.Err == nil && r.Refused == nil:
+		return ""
+	}
+	for _, detail := range r.Refused.GetDetails() {
+		var info errdetails.ErrorInfo
+		if detail.MessageIs(&info) && detail.UnmarshalTo(&info) == nil {
+			return info.GetReason()
+		}
+	}
+	return "UNUSABLE_ROW"
+}
+
+// IsWritten reports whether importing the row changed any record.
+func (r *Row) IsWritten() bool {
+	return slices.Contains(r.Effects, consentv1.Effect_EFFECT_APPLIED) ||
+		slices.Contains(r.Effects, consentv1.Effect_EFFECT_UNCOVERED)
+}
+
+// run is the state of one Import call.
+type run struct {
+	list  *lists.Reader
+	o     Options
+	visit func(*Summary, *Row)
+
+	mutex     sync.Mutex // guards the fields below; another goroutine reads the rows
+	summary   *Summary
+	uncounted []lists.Row // rows waiting to be counted, in list order
+	epoch     uint64      // from the last response
+}
+
+// Import records a list, and calls visit with each row's result, in list order. If
+// client.Client.Import fails, Import returns its error and the summary so far. Importing the same
+// list again changes nothing.
+//
+// If the permission isn't for messages or calls, Import fails without recording anything when the
+// list's meaning is ambiguous, or it has rows for other purposes.
+func Import(
+	ctx context.Context, server *client.Client, list *lists.Reader, o Options,
+	visit func(*Summary, *Row),
+) (*Summary, error) {
+	list.KeepDenials((&people.Tenant{Client: server, Name: o.Tenant}).HeldDenials(ctx))
+	r := &run{
+		list:  list,
+		o:     o,
+		visit: visit,
+		summary: &Summary{
+			Counts:   Counts{ByReason: map[string]int{}},
+			Contents: Contents{Events: map[string]int{}, OtherChannels: map[string]int{}},
+		},
+	}
+	if table := list.Unclear(); table != nil {
+		return r.summary, table
+	}
+
+	var failed error
+	for reply, err := range server.Import(ctx, r.rows, client.ImportOptions{
+		ValidateOnly: o.ValidateOnly,
+		Interrupted:  o.Interrupted,
+	}) {
+		if ended, is := errors.AsType[*client.ImportError](err); is {
+			r.summary.Number, ended.Acknowledged = ended.Number, RowOf(ended.Acknowledged)
+		}
+		if failed = err; err != nil {
+			break
+		}
+		r.countReply(reply)
+	}
+	slices.SortStableFunc(r.summary.Uncovered, func(a, b UncoveredName) int {
+		return cmp.Compare(b.Rows, a.Rows)
+	})
+	return r.summary, failed
+}
+
+// rows yields the rows of the list that have events to record.
+func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
+	var numbers lists.RowNumbers
+	for {
+		row, err := r.list.Next() // without the lock, because standard input may block
+		if errors.Is(err, io.EOF) {
+			return
+		}
+		if err != nil {
+			yield(nil, err)
+			return
+		}
+
+		row.Fields = nil
+		number := numbers.Next(row.Number, row.Subject)
+		if r.o.RefusalsOnly {
+			row.Events = slices.DeleteFunc(row.Events, func(e *consentv1.Event) bool {
+				return !IsRefusal(e)
+			})
+		}
+
+		r.mutex.Lock()
+		r.uncounted = append(r.uncounted, row)
+		r.countUnsendable()
+		if row.Number%progressRows == 0 {
+			r.summary.Done, r.summary.Total = r.list.Progress()
+		}
+		r.mutex.Unlock()
+
+		if isSendable(row) && !yield(&consentv1.ImportRow{Row: number, Events: row.Events}, nil) {
+			return
+		}
+	}
+}
+
+// IsRefusal reports whether e's kind alone makes it a blocking event. It is false for erasures and
+// invalid consents.
+func IsRefusal(e *consentv1.Event) bool {
+	kind := event.Event{Kind: event.Kind(e.GetKind())}
+	return kind.IsDenial() && e.GetKind() != consentv1.EventKind_EVENT_KIND_ERASED
+}
+
+// isSendable reports whether a row has events to record.
+func isSendable(row lists.Row) bool { return row.Err == nil && len(row.Events) > 0 }
+
+// countReply adds a batch of results to the summary.
+func (r *run) countReply(reply *consentv1.ImportEventsResponse) {
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	s := r.summary
+	s.Revision = reply.GetRevision()
+	if at, err := consent.ParseRevision(reply.GetRevision()); err == nil && !r.o.ValidateOnly {
+		s.IsRestored = s.IsRestored || r.epoch != 0 && at.Epoch != r.epoch
+		r.epoch = at.Epoch
+	}
+	s.Number = cmp.Or(reply.GetNumber(), s.Number)
+	for _, name := range reply.GetUncovered() {
+		s.countUncovered(name, r.uncounted)
+	}
+	for _, result := range reply.GetResults() {
+		r.count(&Row{
+			Row:            r.uncounted[0],
+			Effects:        result.GetEffects(),
+			Refused:        result.GetStatus(),
+			StillRetracted: result.GetStillRetracted(),
+		})
+		r.uncounted = r.uncounted[1:]
+		r.countUnsendable()
+	}
+}
+
+// countUnsendable counts the leading queued rows that aren't sent to the server.
+func (r *run) countUnsendable() {
+	for len(r.uncounted) > 0 && !isSendable(r.uncounted[0]) {
+		r.count(&Row{Row: r.uncounted[0]})
+		r.uncounted = r.uncounted[1:]
+	}
+}
+
+// count adds a completed row to the summary, and passes it to the visit callback.
+func (r *run) count(row *Row) {
+	s := r.summary
+	s.Rows++
+
+	// STORAGE_FULL doesn't lose an opt-out, because the cluster still records the row's blocking
+	// events.
+	isFull := row.Reason() == consentv1.ErrorReason_STORAGE_FULL.String()
+	if row.Refused != nil && !isFull && slices.ContainsFunc(row.Events, isBlocking) {
+		row.LostOptOut = true
+	}
+	if row.LostOptOut {
+		s.LostOptOuts++
+	}
+	if len(row.StillRetracted) > 0 {
+		s.StillRetracted++
+	}
+
+	switch reason := row.Reason(); {
+	case reason != "":
+		s.Rejected++
+		s.ByReason[reason]++
+		r.visit(s, row)
+		return
+	case row.IsWritten():
+		s.Written++
+	case slices.Contains(row.Effects, consentv1.Effect_EFFECT_SUPERSEDED):
+		s.Superseded++
+	default:
+		s.Unchanged++
+	}
+
+	if row.LeftOut != nil {
+		s.Partial++
+	}
+	for _, channel := range row.OtherChannels {
+		s.OtherChannels[channel]++
+	}
+	s.countEvents(row)
+	r.visit(s, row)
+}
+
+// countEvents counts the events of a row that wasn't rejected.
+func (s *Summary) countEvents(row *Row) {
+	isFromSale := false
+	for i, ev := range row.Events {
+		// Collect the other opted-out channels that the policy doesn't define.
+		other := row.OtherChannel(ev)
+		isUncovered := i < len(row.Effects) && row.Effects[i] == consentv1.Effect_EFFECT_UNCOVERED
+		if other != "" && isUncovered && !slices.Contains(s.UnknownChannels, other) {
+			s.UnknownChannels = append(s.UnknownChannels, other)
+		}
+
+		if !row.IsCounted(ev) {
+			continue
+		}
+		s.Events[strings.TrimPrefix(ev.GetKind().String(), "EVENT_KIND_")]++
+		if ev.GetUndated() && ev.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED {
+			s.Undated++
+		}
+		isFromSale = isFromSale || ev.GetAttributes().GetAddressFromSale()
+	}
+
+	if isFromSale {
+		s.FromSale++
+	}
+}
+
+// isOtherChannel reports whether any row opts out of channel, and channel isn't the list's own.
+func isOtherChannel(rows []lists.Row, channel string) bool {
+	for _, row := range rows {
+		for _, ev := range row.Events {
+			isNamed := slices.Contains(ev.GetScope().GetChannels(), channel)
+			if isNamed && row.OtherChannel(ev) != "" {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// countUncovered counts the rows that refer to a name missing from the policy, and records the
+// first occurrence.
+func (s *Summary) countUncovered(name *consentv1.UncoveredName, rows []lists.Row) {
+	// Skip channels inferred from remarks such as "no calls". They aren't typos, and
+	// Contents.UnknownChannels reports them.
+	if name.GetKind() == "channel" && isOtherChannel(rows, name.GetName()) {
+		return
+	}
+
+	at := slices.IndexFunc(s.Uncovered, func(o UncoveredName) bool {
+		return o.Kind == name.GetKind() && o.Name == name.GetName()
+	})
+	if at < 0 && len(s.Uncovered) == maxNames {
+		return
+	}
+	if at < 0 {
+		at = len(s.Uncovered)
+		s.Uncovered = append(s.Uncovered, UncoveredName{Kind: name.GetKind(), Name: name.GetName()})
+	}
+
+	counted := &s.Uncovered[at]
+	sent := name.GetRows()
+	counted.Rows += len(sent)
+	for _, row := range rows {
+		if !slices.ContainsFunc(sent, func(n uint64) bool { return RowOf(n) == row.Number }) {
+			continue
+		}
+		if counted.File == "" {
+			counted.File, counted.Line = row.File, row.Line
+		}
+		counted.IsDenied = counted.IsDenied || slices.ContainsFunc(row.Events, isBlocking)
+	}
+}
+
+func isBlocking(e *consentv1.Event) bool { return people.EventOf(e).IsDenial() }
+
+// LaterRow identifies an imported row whose person got further events after the import began.
+// Undoing the import leaves those events in effect. Without the imported file, only the Row field
+// is set.
+type LaterRow struct {
+	Row     uint64 `json:"row"`
+	Subject string `json:"subject,omitempty"`
+	File    string `json:"file,omitempty"`
+	Line    int    `json:"line,omitempty"`
+}
+
+// LaterRows resolves the row numbers from a client.UndoneImport to ids and file positions. list
+// must be the imported list, opened with the same options. If it is nil, only Row is set.
+func LaterRows(list *lists.Reader, sent []uint64) ([]LaterRow, error) {
+	slices.Sort(sent)
+	rows := make([]LaterRow, len(sent))
+	for i, number := range sent {
+		rows[i].Row = RowOf(number)
+	}
+
+	if list == nil {
+		return rows, nil
+	}
+
+	var numbers lists.RowNumbers
+	named := slices.Clone(rows)
+	for i := 0; i < len(sent); {
+		row, err := list.Next()
+		if errors.Is(err, io.EOF) {
+			return rows, ErrOtherList
+		}
+		if err != nil {
+			return rows, err
+		}
+
+		number := numbers.Next(row.Number, row.Subject)
+		if row.Number < named[i].Row {
+			continue
+		}
+		// Each sent row number embeds a running checksum of the ids, so a mismatch means that this
+		// isn't the imported list.
+		if number != sent[i] {
+			return rows, ErrOtherList
+		}
+		named[i].Subject, named[i].File, named[i].Line = row.Subject, row.File, row.Line
+		i++
+	}
+	return named, nil
+}
+
+// ErrOtherList is returned if the given list isn't the one that was imported, or was opened with
+// different options.
+var ErrOtherList = errors.New("can't show ids, because the list or the flags differ from the " +
+	"original import: look up the row numbers in the original list")
+
+// RowOf converts a row number as sent to the server into the row's position in the list.
+func RowOf(sent uint64) uint64 { return lists.RowPosition(sent) }

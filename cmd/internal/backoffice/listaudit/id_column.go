@@ -1,0 +1,77 @@
+package listaudit
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/apierrors"
+	"github.com/consentd/consentd/lists"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+)
+
+// ColumnUse describes what a program does with the ids of a list.
+type ColumnUse struct {
+	Server    *client.Client
+	Tenant    string // the tenant that the client uses
+	Question  client.Segment
+	IsLasting bool              // see lists.ColumnUse
+	Warner    lists.GuessWarner // see lists.ColumnUse
+}
+
+// ConfirmColumn calls [lists.Reader.ConfirmColumn] with a server's records. The command line and
+// the console both use it, so they choose columns in the same way. Call it before New.
+func ConfirmColumn(ctx context.Context, list *lists.Reader, use ColumnUse) error {
+	// Mark the calls as optional, so that an authorization failure doesn't trigger an alert.
+	ctx = metadata.AppendToOutgoingContext(ctx, apierrors.OptionalCallHeader, "1")
+	return list.ConfirmColumn(ctx, serverRecords(use), lists.ColumnUse{
+		Permission: use.Question.Permission,
+		IsLasting:  use.IsLasting,
+		Warner:     use.Warner,
+	})
+}
+
+// serverRecords implements lists.Records.
+type serverRecords ColumnUse
+
+func (s serverRecords) Count(ctx context.Context, ids []string) (int, error) {
+	service := consentv1.NewRecordServiceClient(s.Server.Conn())
+	request := &consentv1.CountRecordsRequest{Tenant: s.Tenant, Subjects: ids}
+
+	var reply *consentv1.CountRecordsResponse
+	err := s.Server.Retry(ctx, func(ctx context.Context) (err error) {
+		reply, err = service.CountRecords(ctx, request)
+		return err
+	})
+	return int(reply.GetWithRecord()), markUnsupported(err)
+}
+
+func (s serverRecords) Check(ctx context.Context, ids []string) ([]consent.Reason, error) {
+	reasons := make([]consent.Reason, 0, len(ids))
+	for chunk, err := range s.Server.CheckSegment(ctx, s.Question, slices.Values(ids)) {
+		if err != nil {
+			return nil, markUnsupported(err)
+		}
+		for i := range chunk.Asked() {
+			reasons = append(reasons, chunk.Reason(i))
+		}
+	}
+	return reasons, nil
+}
+
+// markUnsupported maps permanent errors to errors.ErrUnsupported: the server is too old, the caller
+// lacks the role, or the tenant has no policy yet.
+func markUnsupported(err error) error {
+	isFinal := slices.Contains([]codes.Code{
+		codes.Unimplemented, codes.PermissionDenied, codes.NotFound, codes.FailedPrecondition,
+	}, status.Code(err))
+	if isFinal && !errors.Is(err, client.ErrUnknownPermission) {
+		return errors.ErrUnsupported
+	}
+	return err
+}

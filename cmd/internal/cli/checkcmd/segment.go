@@ -1,0 +1,773 @@
+package checkcmd
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/internal/backoffice/listaudit"
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/cmd/internal/cli/tableflags"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/lib/atomicfile"
+	"github.com/consentd/consentd/internal/lib/wording"
+	"github.com/consentd/consentd/lists"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/spf13/cobra"
+)
+
+const (
+	// outputBufferBytes is the pipe capacity on Linux. A smaller buffer needs more system calls.
+	outputBufferBytes = 64 << 10
+	// segmentHeapGrowth is the minimum heap growth between GC cycles. A larger heap costs more in
+	// page faults than it saves in GC time.
+	segmentHeapGrowth = 16 << 20
+)
+
+// segmentOutput is the output of segment. Each subject is allowed, denied or unusable.
+type segmentOutput struct {
+	Permission    string         `json:"permission"`
+	Subjects      int            `json:"subjects"`
+	Allowed       int            `json:"allowed"`
+	Denied        int            `json:"denied"`
+	Unusable      int            `json:"unusable"`
+	ByReason      map[string]int `json:"by_reason"`
+	PolicyVersion int64          `json:"policy_version"`
+	Revision      string         `json:"revision"`
+}
+
+type segmentFlags struct {
+	cli.CheckFlags
+	in          []string
+	out, only   string
+	keepColumns bool
+	optOutTimes bool
+	options     lists.Options
+}
+
+// segmentFormat selects the output format.
+type segmentFormat uint8
+
+const (
+	allowedLines segmentFormat = iota // the allowed ids, one per line
+	allowedCSV                        // the allowed ids, as CSV with a header
+	decisionsCSV                      // every row with its decision and reason
+	allowedRows                       // the allowed rows, in the format of the input
+	optOutsCSV                        // the ids that have an opt-out, with its time
+)
+
+func (f *segmentFlags) format() segmentFormat {
+	switch {
+	case f.optOutTimes:
+		return optOutsCSV
+	case f.keepColumns:
+		return allowedRows
+	case !strings.EqualFold(filepath.Ext(f.out), ".csv"):
+		return allowedLines
+	case f.only != "":
+		return allowedCSV
+	}
+	return decisionsCSV
+}
+
+// validate returns a usage error if the flags are invalid or contradict each other.
+func (f *segmentFlags) validate(c *cli.Context) error {
+	if f.optOutTimes {
+		if err := f.validateOptOutTimes(); err != nil {
+			return err
+		}
+	}
+	if f.keepColumns && f.out == "" && c.Format != cli.FormatTable {
+		return cli.UsageErrorf("-o %s prints only the summary, so --keep-columns requires an "+
+			"output file: add --out FILE, or omit -o", c.Format)
+	}
+	if err := f.options.Validate(); err != nil {
+		return cli.UsageErrorf("%w", err)
+	}
+	return tableflags.ValidateOnly(f.only)
+}
+
+// requirePermission accepts a single argument. Further arguments are usually input files.
+func requirePermission(cmd *cobra.Command, args []string) error {
+	message := "expected one permission, such as newsletter/email"
+	if len(args) > 1 {
+		message += ": pass each input file with its own --in FILE"
+	}
+	return cli.ExactArgs(1, message)(cmd, args)
+}
+
+// warnOfJSONName warns if plain ids or CSV are written to a file whose name suggests JSON.
+func (f *segmentFlags) warnOfJSONName(c *cli.Context) {
+	if f.keepColumns {
+		return
+	}
+
+	contents := "one plain id per line, not JSON. Name it .txt, or add --keep-columns to filter " +
+		"JSON Lines"
+	if f.optOutTimes {
+		contents = "CSV, not JSON. Name it .csv"
+	}
+
+	switch filepath.Ext(strings.TrimSuffix(strings.ToLower(f.out), ".gz")) {
+	case ".json", ".jsonl", ".ndjson":
+		c.Messagef("warning: %s will contain %s", cli.OneLine(f.out), contents)
+	}
+}
+
+// NewSegmentCommand returns the segment command.
+func NewSegmentCommand(c *cli.Context) *cobra.Command {
+	f := segmentFlags{options: lists.Options{
+		Format:       lists.CSV,
+		SubjectsOnly: true,
+		Unmarked:     true,
+		Stdin:        c.Stdin,
+	}}
+
+	cmd := &cobra.Command{
+		Use:   "segment PERMISSION",
+		Short: "Filter an audience by one permission",
+		Long: `Filter an audience by checking one permission for each id. The input has one id per
+line, or is CSV or JSON Lines with an id column, and may be gzipped. --in takes a file or a
+directory, and can be repeated.
+
+With --keep-columns, the allowed rows are written to --out or standard output, whole and in input
+order. CSV stays CSV and JSON Lines stays JSON Lines, whatever the name of --out. All input files
+must have the same format and header. In CSV, cells that a spreadsheet would evaluate as formulas
+are escaped with an apostrophe, and a warning counts them. Ids and JSON Lines are never escaped.
+
+Otherwise, only the allowed ids are written, one per line. If the name of --out ends in .csv, the
+file instead has the id, decision and reason for every input row, in input order, including the
+denied people. Unusable rows get the decision REJECTED. Add --only allow for a CSV file with only
+the allowed ids.
+
+If the input has ids but no row is usable, the command fails and leaves --out unchanged, unless
+--out gets a decision for every row. With that output, an input of zero bytes fails instead,
+because it suggests a failed export.
+
+With -o json or -o yaml, standard output has only the summary, and the rows or ids go to --out.
+
+If people have several ids, pass the alias columns with --also-column. An opt-out under any of a
+person's ids applies. A cell may list several aliases, as in "a,b", {a,b} or a JSON array.
+
+With --opt-out-times, the output is CSV with the columns subject and opted_out_at. It has the ids
+that have ever opted out or been erased, with the latest such time in UTC. A later consent doesn't
+clear that time, so use it to delete older data. It isn't a decision. Ids are spelled as in the
+input, but one that looks like a spreadsheet formula gets an apostrophe. A repeated id is written
+again. With --also-column, each id and alias is written once, with the latest time among the ids
+that share a row with it. The valid ids of an unusable row are still looked up. An input of zero
+bytes fails.`,
+		Example: `  consentd segment recommendations/web --in audience.txt --out allowed.txt
+  consentd segment recommendations/web --in users.csv --column user_id --keep-columns --out kept.csv
+  consentd segment recommendations/web --in users.csv --column user_id --out decided.csv
+  consentd segment recommendations/web --in export/ --column user_id --only allow --out allowed.csv
+  consentd segment recommendations/web --in users.csv --column user_id --also-column email
+  consentd segment recommendations/web --in ids.txt --opt-out-times --out opt-outs.csv
+  consentd segment recommendations/web --in ratings.dat --column 1 --delimiter ::`,
+		Args: requirePermission,
+		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
+			return checkSegment(cmd.Context(), c, &f, args[0])
+		}),
+	}
+
+	cmd.Flags().StringArrayVar(&f.in, "in", nil,
+		"input `FILE` or directory, or - for standard input; repeatable")
+	tableflags.Add(cmd.Flags(), &f.options)
+	tableflags.AddFurther(cmd.Flags(), &f.options)
+	tableflags.AddAliasCountry(cmd.Flags(), &f.options)
+	cmd.Flags().StringVar(&f.out, "out", "", "output `FILE`, or - for standard output")
+	cmd.Flags().StringVar(&f.only, "only", "",
+		"set to allow to write only the allowed ids, even if --out ends in .csv")
+	cmd.Flags().BoolVar(&f.keepColumns, "keep-columns", false,
+		"write the allowed rows with all their columns, in the format of the input")
+	cmd.Flags().BoolVar(&f.optOutTimes, "opt-out-times", false,
+		"write the time of each id's latest opt-out as CSV, instead of decisions")
+	cobra.CheckErr(cmd.MarkFlagRequired("in"))
+
+	f.AddConsistency(cmd)
+	f.AddSubject(cmd)
+	return cmd
+}
+
+func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permission string) error {
+	defer cli.SetMinHeap(segmentHeapGrowth)()
+
+	// Keep blank rows, because downstream jobs join the output to the input by row number.
+	f.options.KeepBlank = f.format() == decisionsCSV
+
+	if err := f.validate(c); err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(f.in, mayHaveRows) {
+		return writeEmptySegment(ctx, c, f, permission)
+	}
+	list, err := lists.Open(f.in, f.options)
+	if err != nil {
+		return tableflags.Advise(err)
+	}
+	defer list.Close() //nolint:errcheck // read-only
+	if names := list.SkippedFiles(); len(names) > 0 {
+		c.Messagef("consentd: skipped files that contain no list: %s", strings.Join(names, ", "))
+	}
+
+	question, err := f.Question("")
+	if err != nil {
+		return err
+	}
+	server, err := c.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer server.Close()
+
+	asked := client.Segment{
+		Permission:   permission,
+		SubjectType:  question.SubjectType,
+		SimilarGoods: question.SimilarGoods,
+		Consistency:  question.Consistency,
+	}
+	use := listaudit.ColumnUse{Server: server.Client, Tenant: c.NamedTenant(), Question: asked}
+	if err := tableflags.ConfirmColumn(ctx, c, list, use); err != nil {
+		return c.DescribePermissionError(ctx, err, permission)
+	}
+	c.ReportUnusedIDs(list.UnusedIDColumns())
+
+	to, file, err := f.openOutput(c, tableflags.InputFiles(list, f.in))
+	if err != nil {
+		return err
+	}
+	if file != nil {
+		defer file.Discard()
+	}
+	f.warnOfJSONName(c)
+
+	s := &segment{
+		list:     list,
+		format:   f.format(),
+		progress: c.NewProgress(),
+		out:      segmentOutput{Permission: permission, ByReason: map[string]int{}},
+		question: asked,
+	}
+	s.unusable.to = s.progress
+	if err := s.startOutput(to); err != nil {
+		return err
+	}
+
+	if f.optOutTimes {
+		err = s.writeOptOutTimes(ctx, server.Client)
+	} else {
+		err = s.run(ctx, server.Client, len(f.options.FurtherColumns) > 0)
+	}
+	s.unusable.reportRest()
+	s.progress.Clear()
+	c.ReportHashes(list.HashedColumns())
+	if err != nil {
+		return c.DescribePermissionError(ctx, err, permission)
+	}
+	tableflags.ReportWarnings(c, list)
+	if s.checkedNobody() {
+		return fmt.Errorf("no row is usable (%d read), so nothing was written: correct the "+
+			"rows, or select other columns with --column and --also-column", s.out.Subjects)
+	}
+	c.ReportUnknownIDs(ctx, server.Client, &s.sample, cli.OptOutsMissed)
+
+	if err := s.finishOutput(file); err != nil {
+		return err
+	}
+	s.warnOfEscapedCells(c)
+	return s.printSummary(c, f.out)
+}
+
+// warnOfEscapedCells reports changes to a copied table, because a program that reads the table
+// takes the apostrophe for a part of the value.
+func (s *segment) warnOfEscapedCells(c *cli.Context) {
+	if s.format != allowedRows || s.table.EscapedCells() == 0 {
+		return
+	}
+	c.Messagef("consentd: warning: escaped %s with a leading apostrophe, so that a spreadsheet "+
+		"doesn't evaluate a formula. To keep all values unchanged, pass the input as JSON "+
+		"Lines, which are never escaped", wording.CountOf(s.table.EscapedCells(), "cell"))
+}
+
+// mayHaveRows reports whether an input is anything but a file of zero bytes. Empty standard input
+// stays an error, because a shell hides the failure of the program that feeds a pipe.
+func mayHaveRows(path string) bool {
+	info, err := os.Stat(path)
+	return path == "-" || err != nil || !info.Mode().IsRegular() || info.Size() > 0
+}
+
+// writeEmptySegment writes the output for files without a header or rows.
+func writeEmptySegment(
+	ctx context.Context, c *cli.Context, f *segmentFlags, permission string,
+) error {
+	if err := f.validateEmptyInput(); err != nil {
+		return err
+	}
+	if err := probePermission(ctx, c, permission); err != nil {
+		return c.DescribePermissionError(ctx, err, permission)
+	}
+
+	to, file, err := f.openOutput(c, f.in)
+	if err != nil {
+		return err
+	}
+	if file != nil {
+		defer file.Discard()
+	}
+	c.Messagef("consentd: warning: the input has zero bytes, so the output has no ids")
+
+	s := &segment{
+		format: f.format(),
+		out:    segmentOutput{Permission: permission, ByReason: map[string]int{}},
+	}
+	if s.format == allowedRows {
+		s.format = allowedLines // there is no header to copy
+	}
+	if err := s.startOutput(to); err != nil {
+		return err
+	}
+	if err := s.finishOutput(file); err != nil {
+		return err
+	}
+	return s.printSummary(c, f.out)
+}
+
+// archiveExtensions belong to formats that have a header even if they contain no data.
+var archiveExtensions = strings.Fields(".gz .gzip .tgz .zip .xlsx .xlsm .bz2 .xz .zst .7z .tar")
+
+// validateEmptyInput returns an error unless files of zero bytes may pass for an empty audience. A
+// failed export leaves such a file too.
+func (f *segmentFlags) validateEmptyInput() error {
+	for _, path := range f.in {
+		if slices.Contains(archiveExtensions, strings.ToLower(filepath.Ext(path))) {
+			return fmt.Errorf("%s has zero bytes, so it isn't a valid archive: check that the "+
+				"export succeeded", cli.OneLine(path))
+		}
+	}
+
+	// An empty list of allowed people fails closed, but an empty suppression list blocks nobody.
+	if f.format() == decisionsCSV {
+		return fmt.Errorf("%s has zero bytes, so %s would list no denied people, and wasn't "+
+			"written: check that the export succeeded", cli.OneLine(f.in[0]), cli.OneLine(f.out))
+	}
+	if f.optOutTimes {
+		return fmt.Errorf("%s has zero bytes, so the output would list no opt-outs, and wasn't "+
+			"written: check that the export succeeded", cli.OneLine(f.in[0]))
+	}
+	return nil
+}
+
+// probePermission returns an error if the server can't check a permission. It checks an arbitrary
+// id, because reading the policy needs another role.
+func probePermission(ctx context.Context, c *cli.Context, permission string) error {
+	return c.Call(ctx, func(ctx context.Context, server *cli.Connection) error {
+		question := client.Question{Subject: "consentd-probe", Permission: permission}
+		_, err := server.Check(ctx, question)
+		return err
+	})
+}
+
+// checkedNobody reports whether the output would pass for an audience in which everybody is denied,
+// although no id could be checked. An output with a decision per row shows the difference itself.
+func (s *segment) checkedNobody() bool {
+	return s.out.Unusable == s.out.Subjects && s.hasUnusableID && s.format != decisionsCSV
+}
+
+// printSummary prints the counts, and notes if the output file isn't limited to allowed ids.
+func (s *segment) printSummary(c *cli.Context, file string) error {
+	if s.format == optOutsCSV {
+		return s.printOptOutSummary(c)
+	}
+
+	table := func(w io.Writer) {
+		fmt.Fprintf(w, "%d ids: %d allowed, %d denied, %d unusable%s\n",
+			s.out.Subjects, s.out.Allowed, s.out.Denied, s.out.Unusable, s.revisionText())
+		cli.PrintCounts(w, s.out.ByReason)
+	}
+	if err := c.Print(s.out, table); err != nil || s.format != decisionsCSV {
+		return err
+	}
+
+	note := fmt.Sprintf("%s has all %s, including the %d denied: add --only allow to write only "+
+		"the allowed ids", cli.OneLine(file), wording.CountOf(s.out.Subjects, "row"), s.out.Denied)
+	if c.Format != cli.FormatTable {
+		c.Messagef("consentd: %s", note)
+		return nil
+	}
+	_, err := fmt.Fprintf(c.Stdout, "\n%s\n", note)
+	return err
+}
+
+// revisionText returns the end of a summary line. It is empty if the input had no ids.
+func (s *segment) revisionText() string {
+	if s.out.Revision == "" {
+		return ""
+	}
+	return ", at revision " + s.out.Revision
+}
+
+// openOutput returns the writer for the ids. The file is nil unless --out names one. If the ids go
+// to standard output, openOutput sends the summary to standard error.
+func (f *segmentFlags) openOutput(
+	c *cli.Context, inputs []string,
+) (to io.Writer, file *atomicfile.File, err error) {
+	switch {
+	case f.out == "-", f.out == "" && c.Format == cli.FormatTable:
+		to = c.Stdout
+		c.Stdout = c.Stderr
+		return to, nil, nil
+	case f.out == "":
+		return io.Discard, nil, nil
+	}
+
+	if file, err = cli.CreateAtomic(f.out, inputs...); err != nil {
+		return nil, nil, err
+	}
+	return file, file, nil
+}
+
+// finishOutput flushes the output, and commits the file if there is one.
+func (s *segment) finishOutput(file *atomicfile.File) error {
+	flush := s.lines.Flush
+	if s.format == allowedRows {
+		flush = s.table.Flush
+	}
+
+	// Flush also reports earlier write errors.
+	if err := flush(); err != nil {
+		return err
+	}
+	if file == nil {
+		return nil
+	}
+	return file.Commit()
+}
+
+type segment struct {
+	list     *lists.Reader
+	question client.Segment
+	lines    *bufio.Writer
+	table    *lists.Writer // replaces lines for allowedRows
+	format   segmentFormat
+	progress *cli.Progress
+	unusable unusableRows
+	sample   cli.IDSample
+	out      segmentOutput
+
+	hasUnusableID bool // an unusable row has an id
+	optedOut      int  // number of rows written for optOutsCSV
+
+	unanswered []segmentRow
+	readErr    error // error from reading the list; io.EOF after the last row
+
+	outcomes [math.MaxUint8 + 1]outcome // indexed by reason
+}
+
+// outcome caches a reason's output strings, to avoid a lookup per row, and counts its rows.
+type outcome struct {
+	reason string
+	rowEnd string // the CSV cells that follow the subject
+	rows   int
+}
+
+// segmentRow is a row that awaits its check result. If the list has aliases, all of its rows may be
+// pending at once.
+type segmentRow struct {
+	subject, file string
+	line          int
+	err           error
+	// unescaped holds the id without its spreadsheet escape character. It is set only if the id
+	// looks escaped and the list has no aliases.
+	unescaped []string
+	kept      *keptRow // set only for allowedRows
+}
+
+// segmentRowOf returns a row's id, position and error.
+func segmentRowOf(row *lists.Row) segmentRow {
+	return segmentRow{subject: row.Subject, file: row.File, line: row.Line, err: rowProblem(row)}
+}
+
+// keptRow holds what a lists.Writer needs to copy a row. A lists.Row is several times as large.
+type keptRow struct {
+	list           string
+	cells, aliases []string
+}
+
+// run checks every row. With aliases, an opt-out in one row applies to all rows of the person.
+func (s *segment) run(ctx context.Context, server *client.Client, furtherIDs bool) error {
+	chunks := server.CheckSegment(ctx, s.question, s.subjects)
+	if furtherIDs {
+		chunks = server.CheckPeople(ctx, s.question, s.people)
+	}
+	for chunk, err := range chunks {
+		if err != nil {
+			return err
+		}
+		s.out.Revision = cmp.Or(s.out.Revision, chunk.Revision.String()) // keep the oldest
+		s.out.PolicyVersion = max(s.out.PolicyVersion, chunk.PolicyVersion)
+
+		rechecked, err := s.checkUnescaped(ctx, server, s.unanswered[:len(chunk.Asked())])
+		if err != nil {
+			return err
+		}
+		for i := range chunk.Asked() {
+			row, reason := &s.unanswered[i], chunk.Reason(i)
+			if row.unescaped != nil {
+				reason, rechecked = rechecked[0], rechecked[1:]
+			}
+			if reason == 0 && row.err == nil {
+				row.err = errOtherRow
+			}
+			if err := s.addRow(row, reason); err != nil {
+				return err
+			}
+		}
+		s.dropAnswered(len(chunk.Asked()))
+		s.showProgress()
+	}
+	if !errors.Is(s.readErr, io.EOF) {
+		return s.readErr
+	}
+
+	s.sumUp()
+	return nil
+}
+
+func (s *segment) showProgress() {
+	done, total := s.list.Progress()
+	s.progress.Show(uint64(s.out.Subjects), done, total)
+}
+
+// checkUnescaped checks the rows whose ids seem to start with a spreadsheet escape character, and
+// returns their reasons in row order. An opt-out applies whether its id has that character or not,
+// so the unescaped id is sent as an alias. That takes a separate call, because the segment RPC
+// doesn't support aliases.
+func (s *segment) checkUnescaped(
+	ctx context.Context, server *client.Client, rows []segmentRow,
+) ([]consent.Reason, error) {
+	people := func(yield func(string, []string) bool) {
+		for i := range rows {
+			if rows[i].unescaped != nil && !yield(rows[i].subject, rows[i].unescaped) {
+				return
+			}
+		}
+	}
+
+	var reasons []consent.Reason
+	for chunk, err := range server.CheckPeople(ctx, s.question, people) {
+		if err != nil {
+			return nil, err
+		}
+		for i := range chunk.Asked() {
+			reasons = append(reasons, chunk.Reason(i))
+		}
+	}
+	return reasons, nil
+}
+
+// dropAnswered removes the first rows from the pending queue. A short queue is shifted to reuse its
+// memory. With aliases, the queue may hold the whole list, and shifting would be too slow.
+func (s *segment) dropAnswered(rows int) {
+	const mostChunksMoved = 8
+	if len(s.unanswered) > mostChunksMoved*rows {
+		s.unanswered = s.unanswered[rows:]
+		return
+	}
+	s.unanswered = slices.Delete(s.unanswered, 0, rows)
+}
+
+// nextRow reads a row and appends it to the pending queue. It returns false at EOF or on an error.
+func (s *segment) nextRow() (waiting *segmentRow, furtherIDs []string, ok bool) {
+	row, err := s.list.Next()
+	if err != nil {
+		s.readErr = err
+		return nil, nil, false
+	}
+
+	s.unanswered = append(s.unanswered, segmentRowOf(&row))
+	waiting = &s.unanswered[len(s.unanswered)-1]
+	if s.format == allowedRows {
+		waiting.kept = &keptRow{list: row.List, cells: row.Fields, aliases: row.AlsoKnownAs}
+	}
+	return waiting, row.AlsoKnownAs, true
+}
+
+// people yields each subject with its aliases. For an unusable row it yields an invalid (empty)
+// alias, so that the check fails closed instead of missing an opt-out.
+func (s *segment) people(yield func(string, []string) bool) {
+	for {
+		row, furtherIDs, ok := s.nextRow()
+		if !ok {
+			return
+		}
+		if row.err != nil {
+			furtherIDs = []string{""}
+		}
+
+		// Clone the ids, which stay in memory, so that they don't pin their input lines.
+		row.subject = strings.Clone(row.subject)
+		for i, id := range furtherIDs {
+			furtherIDs[i] = strings.Clone(id)
+		}
+
+		if !yield(row.subject, furtherIDs) {
+			return
+		}
+	}
+}
+
+// subjects yields each row's subject, or an empty id for an invalid row.
+func (s *segment) subjects(yield func(string) bool) {
+	for {
+		row, unescaped, ok := s.nextRow()
+		if !ok {
+			return
+		}
+		row.unescaped = unescaped
+
+		subject := row.subject
+		if row.err != nil {
+			subject = ""
+		}
+		if !yield(subject) {
+			return
+		}
+	}
+}
+
+// countRow counts a row. It reports an unusable row, and samples the id of a usable one.
+func (s *segment) countRow(row *segmentRow) {
+	s.out.Subjects++
+	if row.err == nil {
+		s.sample.Add(row.subject)
+		return
+	}
+
+	s.out.Unusable++
+	s.hasUnusableID = s.hasUnusableID || !row.lacksID()
+	s.unusable.add(row.file, row.line, row.err)
+}
+
+// addRow counts a row and writes it to the output. reason is valid only if the row has no error.
+func (s *segment) addRow(row *segmentRow, reason consent.Reason) error {
+	s.countRow(row)
+	if row.err != nil {
+		if s.format != decisionsCSV {
+			return nil
+		}
+		return s.writeLine(idCell(row.subject), ",REJECTED,"+csvCell(row.err.Error())+"\n")
+	}
+
+	outcome := s.outcomeOf(reason)
+	outcome.rows++
+
+	switch {
+	case s.format == decisionsCSV:
+		return s.writeLine(idCell(row.subject), outcome.rowEnd)
+	case !reason.Allows():
+		return nil
+	case s.format == allowedRows:
+		kept := row.kept
+		return s.table.Write(lists.Row{
+			List:        kept.list,
+			Subject:     row.subject,
+			AlsoKnownAs: kept.aliases,
+			Fields:      kept.cells,
+		})
+	case s.format == allowedCSV:
+		return s.writeLine(csvCell(row.subject), "\n")
+	default:
+		return s.writeLine(row.subject, "\n")
+	}
+}
+
+// startOutput creates the writer, and writes the header if the format has one.
+func (s *segment) startOutput(to io.Writer) (err error) {
+	if s.format == allowedRows {
+		s.table, err = lists.NewTableWriter(to, s.list, s.question.Permission)
+		return err
+	}
+
+	s.lines = bufio.NewWriterSize(to, outputBufferBytes)
+	switch s.format {
+	case decisionsCSV:
+		return s.writeLine(strings.Join([]string{"subject", "decision", "reason"}, ","), "\n")
+	case allowedCSV:
+		return s.writeLine("subject", "\n")
+	case optOutsCSV:
+		return s.writeLine("subject,opted_out_at", "\n")
+	default:
+		return nil
+	}
+}
+
+// writeLine writes the two parts of a line. Only whole lines are flushed, because after a failure a
+// consumer could mistake a truncated id for another person's.
+func (s *segment) writeLine(start, end string) error {
+	if len(start)+len(end) > s.lines.Available() {
+		if err := s.lines.Flush(); err != nil {
+			return err
+		}
+	}
+
+	_, _ = s.lines.WriteString(start) // the next write returns this error too
+	_, err := s.lines.WriteString(end)
+	return err
+}
+
+// idCell formats an id as a CSV cell.
+func idCell(id string) string { return csvCell(lists.EscapeID(id)) }
+
+// csvCell quotes a string like encoding/csv. A csv.Writer would rescan the decision and reason of
+// every row, which takes an eighth of the command's time.
+func csvCell(text string) string {
+	first, _ := utf8.DecodeRuneInString(text)
+	needsQuotes := unicode.IsSpace(first) || text == `\.` // PostgreSQL's end-of-data marker
+	for i := 0; i < len(text) && !needsQuotes; i++ {
+		switch text[i] {
+		case ',', '"', '\r', '\n':
+			needsQuotes = true
+		}
+	}
+
+	if !needsQuotes {
+		return text
+	}
+	return `"` + strings.ReplaceAll(text, `"`, `""`) + `"`
+}
+
+// outcomeOf returns a reason's outcome, initializing it on first use.
+func (s *segment) outcomeOf(reason consent.Reason) *outcome {
+	o := &s.outcomes[reason]
+	if o.reason == "" {
+		o.reason = cli.NameOf(consentv1.Reason(reason))
+		o.rowEnd = "," + cli.AllowText(reason.Allows()) + "," + csvCell(o.reason) + "\n"
+	}
+	return o
+}
+
+// sumUp adds the per-reason counts to the summary.
+func (s *segment) sumUp() {
+	for reason, o := range &s.outcomes {
+		if o.rows == 0 {
+			continue
+		}
+
+		s.out.ByReason[o.reason] += o.rows
+		if consent.Reason(reason).Allows() {
+			s.out.Allowed += o.rows
+		} else {
+			s.out.Denied += o.rows
+		}
+	}
+}

@@ -1,0 +1,60 @@
+package checkcmd
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/consentd/consentd/consent/subjectid"
+	"github.com/consentd/consentd/lists"
+)
+
+// watchPeople holds the ids of each person in a list with alias columns, by personKey. A recheck
+// covers only some subjects, so the rows of a person must be merged beforehand.
+type watchPeople map[string]*watchPerson
+
+type watchPerson struct {
+	ids      []string // the subjects and aliases of all rows
+	unusable bool     // one of the rows is invalid, so an alias may be missing
+}
+
+// personKey returns the same key for all spellings of an id.
+func personKey(subject string) string {
+	key, _ := subjectid.Normalize(subjectid.Restored(subject), false)
+	return key
+}
+
+func (all watchPeople) add(row *lists.Row) {
+	key := personKey(row.Subject)
+	p := all[key]
+	if p == nil {
+		p = &watchPerson{}
+		all[strings.Clone(key)] = p
+	}
+
+	if row.Err != nil {
+		p.unusable = true
+		return
+	}
+
+	// Clone the ids, so that they don't pin their input lines.
+	p.ids = append(p.ids, strings.Clone(row.Subject))
+	for _, id := range row.AlsoKnownAs {
+		p.ids = append(p.ids, strings.Clone(id))
+	}
+}
+
+// isUnusable reports whether a subject must get no answer, because an opt-out could be missed.
+func (all watchPeople) isUnusable(subject string) bool {
+	if all == nil {
+		return false
+	}
+	p := all[personKey(subject)]
+	return p != nil && p.unusable
+}
+
+// aliasesOf returns the distinct other ids of a subject's person.
+func (all watchPeople) aliasesOf(subject string) []string {
+	ids := slices.Clone(all[personKey(subject)].ids)
+	slices.Sort(ids)
+	return slices.DeleteFunc(slices.Compact(ids), func(id string) bool { return id == subject })
+}

@@ -1,0 +1,64 @@
+package listcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/internal/backoffice/importer"
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/rules/impact"
+	"github.com/consentd/consentd/lists"
+)
+
+// compareAnswers finds the decisions that the import would change, in a second pass after the dry
+// run. Errors aren't fatal, but leave the result incomplete.
+func (i *importRun) compareAnswers(ctx context.Context, server *client.Client) *importer.Changes {
+	i.progress.Wait("comparing the answers")
+	defer i.progress.Clear()
+
+	options := importer.Options{Tenant: i.cli.NamedTenant()}
+	changes, _ := importer.Compare(cli.ExtraCall(ctx), server, i.list, options, func(*lists.Row) {})
+	return changes
+}
+
+// printChanges prints how many people a dry run would allow or deny, for each permission.
+func printChanges(w io.Writer, changes *importer.Changes) {
+	if changes == nil {
+		return
+	}
+
+	for _, change := range changes.Permissions {
+		if change.Allowed > 0 {
+			fmt.Fprintf(w, "%s: %s would become allowed%s\n", change.Permission,
+				impact.People{Number: int64(change.Allowed)}, optedOutText(change))
+		}
+		if change.Denied > 0 {
+			fmt.Fprintf(w, "%s: %s would no longer be allowed\n", change.Permission,
+				impact.People{Number: int64(change.Denied)})
+		}
+	}
+
+	switch {
+	case changes.Incomplete:
+		fmt.Fprintln(w, "warning: the list of changes may be incomplete. A full comparison "+
+			"requires the check or read role, a file as input, and valid rows")
+	case len(changes.Permissions) == 0:
+		fmt.Fprintln(w, "no answer would change")
+	}
+}
+
+// optedOutText returns a line suffix with the number of newly allowed people who had opted out.
+func optedOutText(change importer.Change) string {
+	switch {
+	case change.OptedOut == nil:
+		return "; the server is too old to tell who had opted out"
+	case *change.OptedOut == 0:
+		return ""
+	case change.Allowed == 1:
+		return ", who had opted out"
+	default:
+		return fmt.Sprintf("; %d of them had opted out", *change.OptedOut)
+	}
+}

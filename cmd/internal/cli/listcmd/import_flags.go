@@ -1,0 +1,175 @@
+package listcmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/consentd/consentd/cmd/internal/backoffice/listaudit"
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/cmd/internal/cli/tableflags"
+	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
+	"github.com/consentd/consentd/lists"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// listFlags are the flags that import and audit share. They supply information that a list lacks.
+type listFlags struct {
+	options       lists.Options // bound to the flags
+	at            timeflag.Instant
+	times         timeflag.TimeParser
+	answers       string   // path of the answers file
+	readsSeveral  bool     // the command supports one pass per id column
+	otherContacts []string // id columns that remain to be imported
+	proofAsked    bool     // the user was already prompted for the proof
+}
+
+func (f *listFlags) add(flags *pflag.FlagSet) {
+	o := &f.options
+	flags.StringVar(&o.Permission, "permission", "",
+		"permission that the list applies to, such as newsletter/email")
+	tableflags.Add(flags, o)
+
+	flags.Uint32Var(&o.NoticeVersion, "notice-version", 0,
+		"notice version for rows that don't have one")
+	flags.Func("at",
+		"latest possible `time` of undated consents (default: the row's last change; the consent "+
+			"is skipped if there is none), and of opt-outs with --new-opt-outs", f.at.Set)
+	f.times.AddFlag(flags, "UTC for flags, unknown for lists")
+	flags.Func("all-rows",
+		"`kind` of event for every row of a list that has only "+
+			"addresses: "+allRowsNames+"; use NAME=kind for a single file or sheet; repeatable",
+		func(text string) error { return setAllRows(o, text) })
+
+	flags.BoolVar(&o.NewConsents, "new-consents", false,
+		"treat undated consents as given at --at, so that they override earlier opt-outs")
+	flags.BoolVar(&o.NewOptOuts, "new-opt-outs", false,
+		"treat undated opt-outs as made at --at, so that they override earlier consents; only for "+
+			"a list of those who opted out since the last import, never for a full export")
+	flags.Func("method", "consent collection `method` for rows that don't have one: "+
+		strings.Join(cli.EnumNames(consentv1.Method(0).Descriptor()), ", ")+
+		"; with bought_list, only the list's opt-outs apply, including to your own subscribers",
+		(*cli.Method)(&o.Method).Set)
+	flags.StringVar(&o.Source, "source", "",
+		"consent source for rows that don't have one, such as checkout")
+	flags.StringVar(&o.Proof, "proof", "",
+		"proof reference for rows that don't have one, such as forms/2024")
+
+	flags.Func("date-order",
+		"`order` of day and month in dates such as 05/06/2024: dmy (June 5) or mdy (May 6) "+
+			"(default: auto-detect if unambiguous)", func(name string) (err error) {
+			o.DateOrder, err = lists.ParseDateOrder(strings.TrimSpace(name))
+			return err
+		})
+	flags.Func("country", "default country `code` for phone numbers, such as DE",
+		func(code string) error {
+			o.Country = strings.ToUpper(strings.TrimSpace(code))
+			if lists.CallingCode(o.Country) == "" {
+				return fmt.Errorf("invalid country code %q: use two letters, such as DE",
+					o.Country)
+			}
+			return nil
+		})
+	flags.BoolVar(&o.Confirmed, "confirmed", false,
+		"treat every consent as confirmed, because the mailing tool enforces double opt-in")
+
+	flags.StringVar(&f.answers, "answers", "",
+		"`FILE` that stores your answers about unrecognized values "+
+			"(default: "+answersName+" in the list's directory)")
+	flags.Func("status",
+		"define a status value, as `word=meaning`, where meaning is subscribed, pending, "+
+			"unsubscribed, bounced, complained or none; repeatable",
+		func(text string) error {
+			return setMeaning(&o.Statuses, text, "Archived=unsubscribed",
+				"subscribed", "pending", "unsubscribed", "bounced", "complained", "none")
+		})
+	flags.Func("column-means",
+		"define an unrecognized column, as `column=meaning`, where meaning is consent, denial or "+
+			"nothing; repeatable",
+		func(text string) error {
+			return setMeaning(&o.ColumnMeanings, text, "Aktiv=consent",
+				"consent", "denial", "nothing")
+		})
+}
+
+// confirmColumn returns an error if the id column was guessed, and the guess is doubtful.
+func (f *listFlags) confirmColumn(
+	ctx context.Context, c *cli.Context, list *lists.Reader, use listaudit.ColumnUse,
+) error {
+	use.Tenant = c.NamedTenant()
+	use.Question.Permission = f.options.Permission
+	return tableflags.ConfirmColumn(ctx, c, list, use)
+}
+
+// resolve completes the options once all flags are known.
+func (f *listFlags) resolve() error {
+	f.options.Permission = strings.ToLower(f.options.Permission)
+
+	if f.options.NewConsents && f.at.IsZero() {
+		return cli.UsageErrorf("--new-consents requires --at with the day on which the consents " +
+			"were given")
+	}
+	f.times.SetRowTimes(&f.options, f.at)
+
+	// The server replaces a future time, such as the end of today, with the time of each import. A
+	// rerun would then cancel the consents in between.
+	now := time.Now()
+	if f.options.NewOptOuts && (f.at.IsZero() || f.options.AtLatest.After(now)) {
+		return cli.UsageErrorf("--new-opt-outs requires --at with the time of the export, which "+
+			"must be in the past%s. A date means the end of that day, so add the time to today's "+
+			"date, as in --at %s", f.times.ZoneHint(), now.UTC().Format(time.RFC3339))
+	}
+	return nil
+}
+
+const allRowsNames = "withdrawn, objected, undeliverable, suppressed or granted"
+
+// setAllRows parses an --all-rows value: KIND, or NAME=KIND for one file or sheet.
+func setAllRows(o *lists.Options, text string) error {
+	list, name := "", text
+	if at := strings.LastIndexByte(text, '='); at >= 0 {
+		list, name = strings.TrimSpace(text[:at]), text[at+1:]
+	}
+	kind, _ := cli.ParseEnum[consentv1.EventKind](strings.TrimSpace(name)) // 0 for an unknown name
+	if kind == 0 || (lists.Options{Format: lists.Auto, AllRows: kind}).Validate() != nil {
+		return fmt.Errorf("unsupported kind %q: choose %s", name, allRowsNames)
+	}
+	if list == "" {
+		o.AllRows = kind
+		return nil
+	}
+	if o.ListRows == nil {
+		o.ListRows = map[string]consentv1.EventKind{}
+	}
+	o.ListRows[list] = kind
+	return nil
+}
+
+// setMeaning parses a word=meaning flag value into a map. example is shown in errors.
+func setMeaning(to *map[string]string, text, example string, possible ...string) error {
+	at := strings.LastIndexByte(text, '=')
+	if at < 0 {
+		return fmt.Errorf("invalid value %q: expected word=meaning, such as %s", text, example)
+	}
+	word, meaning := strings.TrimSpace(text[:at]), strings.ToLower(strings.TrimSpace(text[at+1:]))
+	if !slices.Contains(possible, meaning) {
+		last := len(possible) - 1
+		return fmt.Errorf("unknown meaning %q: choose %s or %s", meaning,
+			strings.Join(possible[:last], ", "), possible[last])
+	}
+	if word == "" {
+		return fmt.Errorf("missing word in %q: expected word=meaning, such as %s", text, example)
+	}
+	if before, twice := (*to)[word]; twice && before != meaning {
+		return fmt.Errorf("%q is already defined as %s", word, before)
+	}
+	if *to == nil {
+		*to = map[string]string{}
+	}
+	(*to)[word] = meaning
+	return nil
+}

@@ -1,0 +1,85 @@
+package policycmd_test
+
+import (
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/test/clitest"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+func wantTexts(t *testing.T, stream, got string, want ...string) {
+	t.Helper()
+	for _, text := range want {
+		if !strings.Contains(got, text) {
+			t.Errorf("%s of policy apply = %q, want it to contain %q", stream, got, text)
+		}
+	}
+}
+
+// TestApplyListsChanges makes changes that no stored record shows.
+func TestApplyListsChanges(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+	apply := func(document string, flags ...string) clitest.Result {
+		path := clitest.WriteFile(t, "policy.yaml", document)
+		return clitest.Ask(t, addr, append([]string{"policy", "apply", path, "--tenant", "lax"},
+			flags...)...)
+	}
+	wantQuiet := func(document string) {
+		t.Helper()
+		if got := apply(document); got.Stderr != "" || strings.Count(got.Stdout, "\n") != 1 {
+			t.Errorf("policy apply of %q = %+v, want one line and no warning", document, got)
+		}
+	}
+
+	wantQuiet("purposes: {ads: {bases: [consent], direct_marketing: false, gpc: objection}, " +
+		"aid: {bases: [vital_interest]}}")
+	const review = "examined)\nthe changes listed above may still have other effects: review them\n"
+	const withoutGPC = "purposes: {ads: {bases: [consent]}, aid: {bases: [vital_interest]}}"
+	if got := apply(withoutGPC, "--dry-run").Stdout; !strings.HasSuffix(got, review) {
+		t.Errorf("policy apply --dry-run without gpc = %q, want it to end with %q", got, review)
+	}
+
+	const looser = "keep_case: true\n" +
+		"purposes: {ads: {bases: [vital_interest]}, b: {bases: [consent], direct_marketing: false}}"
+	wantTexts(t, "JSON", apply(looser, "--dry-run", "-o", "json").Stdout,
+		`"key": "gpc"`, `"before": "objection"`, `"flips": []`, `"people": 0`)
+
+	dry := apply(looser, "--dry-run")
+	wantTexts(t, "stdout", dry.Stdout, "today (0 ids examined)", "not examined: ", "keep_case\n")
+	for _, got := range []clitest.Result{dry, apply(looser)} {
+		wantTexts(t, "stdout", got.Stdout, "new permissions: b\n",
+			"changed gpc of ads: objection -> ignore\n", "changed keep_case: false -> true\n")
+		wantTexts(t, "stderr", got.Stderr, "warning: keep_case changes to true",
+			"warning: everybody without a record becomes allowed: ads\n")
+		if strings.Contains(got.Stdout, "older") {
+			t.Errorf("stdout of policy apply = %q, want no note about an older server", got.Stdout)
+		}
+	}
+	wantQuiet(looser)
+	if got := apply(looser+" # comment", "--dry-run").Stdout; strings.Contains(got, "review") {
+		t.Errorf("policy apply --dry-run with a new comment = %q, want nothing to review", got)
+	}
+}
+
+// TestApplyAdmitsGaps uses an older server that fails to return the previous policy.
+func TestApplyAdmitsGaps(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartFake(t, func(s *grpc.Server) {
+		consentv1.RegisterPolicyServiceServer(s, samplingServer{reply: &consentv1.PutPolicyResponse{
+			Policy: &consentv1.Policy{Version: 2}, Changed: true, Opened: &consentv1.PeopleCount{},
+			Flips: []*consentv1.Flip{{Permission: "ads", Subjects: 1}},
+		}})
+	})
+
+	got := clitest.Ask(t, addr, "policy", "apply", clitest.ShopPolicy)
+	if got.Code != cli.ExitDone {
+		t.Errorf("policy apply = %+v, want success, because the policy is in effect", got)
+	}
+	wantTexts(t, "stderr", got.Stderr, "warning: failed to list the changed settings")
+	wantTexts(t, "stdout", got.Stdout, "--similar-goods")
+}

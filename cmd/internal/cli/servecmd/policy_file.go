@@ -1,0 +1,257 @@
+package servecmd
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/consentd/consentd/cluster"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/lib/logs"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/rules/policydiff"
+	"github.com/consentd/consentd/server"
+)
+
+// policyFile is the file passed to serve --policy.
+//
+// The file is applied at startup only if it changed since this replica's last start, or if the
+// tenant has no policy. Otherwise a restart would undo a later `policy apply`.
+//
+// The file's checksum is saved after the policy is applied. A crash between the two steps makes the
+// file look changed again, so policyFile.decide also compares it with every policy version created
+// since a checksum was last saved. This also detects that another replica has applied the file.
+type policyFile struct {
+	node     policyNode
+	log      *slog.Logger
+	path     string
+	tenant   string
+	document []byte
+
+	// created is the version that this process may have created from the file, or 0. It outlives a
+	// retry, which can find the file already in effect.
+	created int64
+}
+
+// policyNode is the subset of the node's methods that policyFile uses.
+type policyNode interface {
+	View(ctx context.Context, c consent.Consistency) (backend.View, error)
+	Policy(ctx context.Context, tenant string, version int64) (backend.PolicyVersion, error)
+	PutPolicy(
+		ctx context.Context, p backend.PolicyPut,
+	) (v backend.PolicyVersion, changed bool, err error)
+	NewRequestID() (backend.RequestID, error)
+	PolicyNote(tenant string) (note cluster.PolicyNote, found bool, err error)
+	NotePolicy(tenant string, note cluster.PolicyNote) error
+}
+
+// fileDecision states whether to apply a policy file, and why.
+type fileDecision struct {
+	apply bool
+	level slog.Level // log level if the file is skipped
+	why   string
+}
+
+// applyIfDue applies the file if necessary, and saves its checksum. replica.start retries transient
+// errors.
+func (f *policyFile) applyIfDue(ctx context.Context) error {
+	newest, err := f.node.Policy(ctx, f.tenant, 0)
+	if errors.Is(err, consent.ErrUnknownTenant) || errors.Is(err, consent.ErrUnknownVersion) {
+		// The tenant has no policy yet.
+		newest, err = backend.PolicyVersion{ETag: backend.ETagNone}, nil
+	}
+	if err != nil {
+		return err
+	}
+
+	if newest.Version > 0 && bytes.Equal(newest.Document, f.document) {
+		f.log.Info("policy file is already in effect", f.logAttrs(newest)...)
+		f.note(newest)
+		return nil
+	}
+
+	decision, err := f.decide(ctx, newest)
+	if err != nil {
+		return err
+	}
+	if !decision.apply {
+		f.log.Log(ctx, decision.level, "kept the tenant's newer policy, ignoring the policy file",
+			append(f.logAttrs(newest), "reason", decision.why, "hint", f.command())...)
+		f.note(newest)
+		return nil
+	}
+
+	return f.apply(ctx, newest, decision.why)
+}
+
+// apply replaces the newest policy with the file, logs the reason, and saves the checksum.
+func (f *policyFile) apply(ctx context.Context, newest backend.PolicyVersion, reason string) error {
+	id, err := f.node.NewRequestID()
+	if err != nil {
+		return err
+	}
+	applied, changed, err := f.node.PutPolicy(ctx, backend.PolicyPut{
+		Tenant:    f.tenant,
+		RequestID: id,
+		Document:  f.document,
+		ETag:      newest.ETag,
+	})
+	if changed || errors.Is(err, consent.ErrOutcomeUnknown) {
+		f.created = newest.Version + 1
+	}
+
+	switch {
+	case errors.Is(err, consent.ErrETag):
+		return fmt.Errorf("%w: another policy was applied concurrently: %w",
+			consent.ErrNotReady, err)
+	case errors.Is(err, consent.ErrUpgrade):
+		// Only warn. Failing here would keep upgraded replicas from starting during a rolling
+		// upgrade.
+		f.log.Warn("policy file needs newer replicas, keeping the tenant's policy until all are "+
+			"upgraded", append(f.logAttrs(newest), "error", err, "hint", f.command())...)
+		return nil
+	case err != nil:
+		return fmt.Errorf("failed to apply policy %s: %w", f.path, err)
+	}
+
+	// Wait for this replica to apply the new policy before it reports ready.
+	if _, err := f.node.View(ctx, consent.Consistency{AtLeast: applied.Revision}); err != nil {
+		return fmt.Errorf("policy %s hasn't reached this replica yet: %w", f.path, err)
+	}
+
+	// This line is the audit entry of the change.
+	_ = logs.Always(f.log, "applied the policy file",
+		append(f.logAttrs(applied), "reason", reason)...)
+	f.note(applied)
+	return nil
+}
+
+// countTimeout limits the count of a policy's effects, which is an estimate if it takes longer.
+const countTimeout = 10 * time.Minute
+
+// logChanges logs what the file changed, with the warnings of `policy apply`. It reads every
+// record, so it runs after the replica is ready. Only the replica that applied the file logs them.
+func (f *policyFile) logChanges(ctx context.Context, services *server.Server) {
+	if f.created == 0 {
+		return
+	}
+
+	log := f.log.With(f.logAttrs(backend.PolicyVersion{Version: f.created})...)
+	warn := func(warnings ...string) {
+		for _, warning := range warnings {
+			log.Warn("review the policy change", "warning", warning)
+		}
+	}
+
+	before, err := f.parsedVersion(ctx, f.created-1)
+	after, otherErr := f.parsedVersion(ctx, f.created)
+	if err := cmp.Or(err, otherErr); err != nil {
+		log.Warn("failed to list the changes of the policy", "error", err)
+		return
+	}
+
+	diff := policydiff.Compare(before, after)
+	warn(diff.Warnings()...)
+	if len(diff.Removed) > 0 {
+		warn("removed permissions (checks for them will fail): " + strings.Join(diff.Removed, ", "))
+	}
+	if !diff.IsFirst() {
+		_ = logs.Always(log, "policy changed", "changes", diff.Lines())
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	defer cancel()
+	counts := services.PolicyEffects(ctx, f.tenant, f.created, after)
+	warn(diff.CountWarnings(counts)...)
+	if counts.GetSubjects() > 0 {
+		log.Info("compared today's decisions of stored ids", "ids", counts.GetSubjects(),
+			"newly_allowed", counts.GetOpened().GetPeople(),
+			"estimated", counts.GetEstimate() != nil)
+	}
+}
+
+// parsedVersion returns a stored version of the policy, or nil for version 0.
+func (f *policyFile) parsedVersion(ctx context.Context, version int64) (*policy.Policy, error) {
+	if version == 0 {
+		return nil, nil
+	}
+	stored, err := f.node.Policy(ctx, f.tenant, version)
+	if err != nil {
+		return nil, err
+	}
+	return rules.ParsePolicyBy(stored.Document, stored.Rules)
+}
+
+// decide decides whether to apply a file that differs from the newest policy.
+func (f *policyFile) decide(
+	ctx context.Context, newest backend.PolicyVersion,
+) (fileDecision, error) {
+	if newest.Version == 0 {
+		return fileDecision{apply: true, why: "the tenant had no policy"}, nil
+	}
+
+	note, found, err := f.node.PolicyNote(f.tenant)
+	switch {
+	case err != nil:
+		why := "failed to read the checksum from this replica's last start: " + err.Error()
+		//nolint:nilerr // like a missing note: the policy stays
+		return fileDecision{level: slog.LevelWarn, why: why}, nil
+	case !found:
+		return fileDecision{
+			level: slog.LevelWarn,
+			why: "this replica has no record of an " +
+				"earlier start with a policy file",
+		}, nil
+	case note.Sum == sha256.Sum256(f.document):
+		return fileDecision{
+			level: slog.LevelInfo,
+			why: "it hasn't changed since this replica's " +
+				"last start",
+		}, nil
+	}
+
+	// The file has changed since its checksum was saved. If it matches a policy version created
+	// since then, it was already applied and later replaced, so don't apply it again.
+	for version := newest.Version - 1; version > note.Version; version-- {
+		earlier, err := f.node.Policy(ctx, f.tenant, version)
+		if err != nil {
+			return fileDecision{}, err
+		}
+		if bytes.Equal(earlier.Document, f.document) {
+			return fileDecision{
+				level: slog.LevelWarn,
+				why: fmt.Sprintf(
+					"it was applied since this replica's last start, as version %d, and later "+
+						"replaced", version),
+			}, nil
+		}
+	}
+	return fileDecision{apply: true, why: "it changed since this replica's last start"}, nil
+}
+
+// note saves the file's checksum for the next start. A failure, such as a full disk, is only
+// logged.
+func (f *policyFile) note(newest backend.PolicyVersion) {
+	note := cluster.PolicyNote{Sum: sha256.Sum256(f.document), Version: newest.Version}
+	if err := f.node.NotePolicy(f.tenant, note); err != nil {
+		f.log.Warn("failed to save the policy file's checksum; the next start may apply the file "+
+			"again or ignore a change", "file", f.path, "error", err)
+	}
+}
+
+func (f *policyFile) logAttrs(v backend.PolicyVersion) []any {
+	return []any{"file", f.path, "tenant", f.tenant, "version", v.Version}
+}
+
+// command returns the command line for applying the file manually.
+func (f *policyFile) command() string {
+	return fmt.Sprintf("consentd policy apply %s --tenant %s", f.path, f.tenant)
+}

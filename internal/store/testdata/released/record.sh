@@ -1,0 +1,43 @@
+#!/usr/bin/env bash
+# record.sh [DIR [SEEDS]] records random logs with released code, by default into this folder:
+#
+#   hashes-N-empty.txt     seed, phase@index and the start of the StateHash, by the Nth rules
+#   hashes-N-upgraded.txt  the same for logs that begin with upgraded.gob.gz
+#   hashes-N-stories.txt   the same for stories that random logs rarely have
+#   upgraded.gob.gz        a snapshot of data by the first to seventh rules, after the refold
+#   rules-N.gob.gz         a log by older rules, with snapshots and answers: see old_logs_test.go
+#   refold-rules-N.gob.gz  the end of that log, partly refolded by the next release
+#
+# Release 216d0fa3 writes the data of the first to fifth rules, 3b83cd23 the data of the sixth, and
+# 3ba410aa the data of the seventh. Each release records the hashes of its own rules: 3ba410aa the
+# eighth, and 28c8488a the ninth, which 7b8b8713, 8183d46b, 147b2e37, 53c03285 and ac8d4abd share.
+#
+# To compare more seeds:
+#
+#   dir=$(mktemp -d)
+#   store/testdata/released/record.sh "$dir" 1000
+#   go test ./internal/store -run TestSameStateAsRelease -released-hashes "$dir"
+set -euo pipefail
+
+here=$(cd "$(dirname "$0")" && pwd)
+root=$(git -C "$here" rev-parse --show-toplevel)
+out=${1:-$here}
+sources=$(mktemp -d)
+trap 'rm -rf "$sources"' EXIT
+
+# record COMMIT FLAG... builds the recorder in the sources of a release, and runs it.
+record() {
+	local dir=$sources/$1
+	mkdir -p "$dir/internal/test" "$out"
+	git -C "$root" archive "$1" | tar -x -C "$dir"
+	rm -rf "$dir/internal/test/randomlog"
+	cp -R "$root/internal/test/randomlog" "$dir/internal/test/"
+
+	go build -C "$dir" -trimpath -buildvcs=false -o record ./internal/test/randomlog/record
+	(cd "$out" && "$dir/record" "${@:2}")
+}
+
+record 216d0fa3
+record 3b83cd23
+record 3ba410aa ${2:+-seeds "$2"}
+record 28c8488a ${2:+-seeds "$2"}
