@@ -9,8 +9,8 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/internal/test/testca"
-	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/transport"
 	"google.golang.org/grpc"
 )
 
@@ -29,7 +29,7 @@ func BenchmarkUnary(b *testing.B) {
 func BenchmarkUnaryWithTLS(b *testing.B) {
 	const callers = 64
 	node, files := startNode(b), testca.New(b).Issue(b, "api")
-	secured, err := server.NewTLS(server.TLSOptions{Cert: files.Cert, Key: files.Key})
+	secured, err := transport.NewTLS(transport.TLSOptions{Cert: files.Cert, Key: files.Key})
 	if err != nil {
 		b.Fatal(err)
 	}

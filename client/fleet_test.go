@@ -72,7 +72,7 @@ func follow(t *testing.T, target string) *follower {
 func (f *follower) look(ctx context.Context, subject string) error {
 	view, err := f.View(ctx, consent.Consistency{})
 	if err == nil {
-		_, _, err = f.Look(ctx, view.Tenants[defaultTenant], subject)
+		_, _, err = f.Lookup(ctx, view.Tenants[defaultTenant], subject)
 	}
 	return err
 }

@@ -44,7 +44,8 @@ func writeUses(t *testing.T, n *Node, subject string, uses int, number uint64) {
 		w.Events, w.Rows = slices.Repeat(w.Events, 1000), slices.Repeat([]uint64{7}, 1000)
 		for i := range w.Events {
 			e := &w.Events[i].Event
-			e.Kind, e.OccurredAt, e.Evidence = event.Used, first+consent.Time(done+i), event.Evidence{}
+			e.Kind, e.Evidence = event.Used, event.Evidence{}
+			e.OccurredAt = first + consent.Time(done+i)
 		}
 		mustWrite(t, n, w)
 	}

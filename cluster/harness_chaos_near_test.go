@@ -107,7 +107,7 @@ func (n *chaosNear) Check(ctx context.Context, q chaos.Question) (chaos.Reply, e
 		if tenant == nil || tenant.Policy == nil {
 			return chaos.Reply{}, errors.New("the policy isn't here yet")
 		}
-		seen, record, err := n.Look(ctx, tenant, subject)
+		seen, record, err := n.Lookup(ctx, tenant, subject)
 		if err != nil {
 			return chaos.Reply{}, err
 		}

@@ -98,7 +98,7 @@ func thrash(n *client.NearCache) (stop func()) {
 			if view, err := n.View(ctx, consent.Consistency{}); err == nil &&
 				view.Tenants["shop"] != nil {
 				// The lookup only serves to cause evictions, so ignore the result.
-				_, _, _ = n.Look(ctx, view.Tenants["shop"], fmt.Sprint(thrashPrefix, i))
+				_, _, _ = n.Lookup(ctx, view.Tenants["shop"], fmt.Sprint(thrashPrefix, i))
 			}
 			select {
 			case <-pause.C:

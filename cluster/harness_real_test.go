@@ -13,6 +13,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/server"
+	"github.com/consentd/consentd/server/peerrpc"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 )
@@ -107,7 +108,7 @@ func (r *realReplica) start() <-chan error {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	peers := server.NewPeers(mux.DialPeer)
+	peers := peerrpc.NewClient(peerrpc.ClientOptions{Dial: mux.DialPeer})
 	r.o.Wire, r.o.Peers = mux, peers
 	if r.Node, err = New(r.o); err != nil {
 		tb.Fatal(err)
@@ -123,7 +124,7 @@ func (r *realReplica) start() <-chan error {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	peerServer, err := server.NewPeerServer(server.PeerServerOptions{Backend: r.Node})
+	peerServer, err := peerrpc.NewServer(peerrpc.ServerOptions{Backend: r.Node})
 	if err != nil {
 		tb.Fatal(err)
 	}

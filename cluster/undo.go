@@ -67,17 +67,10 @@ func (n *Node) Imports(
 	return n.store.Imports(tenant, newest, limit, most)
 }
 
-// PreviewUndo calls visit once for each record that undoing an import may change, including the
-// records of linked ids. It reads from disk and writes nothing.
-func (n *Node) PreviewUndo(
-	ctx context.Context, tenant string, number uint64, visit func(backend.RecordChange),
-) error {
-	_, _, err := n.SampleUndo(ctx, tenant, number, func() bool { return false }, visit)
-	return err
-}
-
-// SampleUndo is like PreviewUndo, but visits a random sample of the import's subjects until
-// shouldStop returns true. It returns the sample size, and the fraction sampled, in (0, 1].
+// SampleUndo calls visit once for each record that undoing an import may change, including the
+// records of linked ids. It reads from disk and writes nothing. It visits a random sample of the
+// import's subjects until shouldStop returns true, and returns the sample size and the fraction
+// sampled, in (0, 1].
 func (n *Node) SampleUndo(
 	ctx context.Context, tenant string, number uint64, shouldStop func() bool,
 	visit func(backend.RecordChange),

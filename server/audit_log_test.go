@@ -104,7 +104,7 @@ func TestGetCaller(t *testing.T) {
 }
 
 // TestRefuseOnlyDenies checks that the "refuse" role can write only blocking events, excluding
-// erasures. consent.TestDenialNeverAllows checks that those events can only deny.
+// erasures. rules.TestDenialNeverAllows checks that those events can only deny.
 func TestRefuseOnlyDenies(t *testing.T) {
 	r := newRig(t, withCallers(t))
 	write := func(ctx context.Context, e *consentv1.Event) error {

@@ -25,6 +25,11 @@ type State interface {
 	Record(
 		ctx context.Context, t *policy.Tenant, subject string, buf *rules.Buffer,
 	) (rules.Record, error)
+	// LostWrites returns an error wrapping consent.ErrLostWrites while checks are suspended because
+	// the cluster has lost acknowledged writes. The message says how to recover.
+	LostWrites() error
+	// Migrating returns an error wrapping consent.ErrStale while a migration suspends checks.
+	Migrating() error
 }
 
 // BatchState is a State that reads several records at once. cluster.Node implements it.
@@ -35,37 +40,75 @@ type BatchState interface {
 	Records(ctx context.Context, t *policy.Tenant, subjects []string, into *rules.Block) error
 }
 
-// Records writes events and reads histories.
+// Records writes events, and reads them back as records and histories.
 type Records interface {
 	// Write returns once the write is durable on a majority.
 	Write(ctx context.Context, w backend.Write) (backend.WriteResult, error)
 	// Preview returns the result that Write would have, and writes nothing.
 	Preview(ctx context.Context, w backend.Write) (backend.WriteResult, error)
-	// History returns a page of a subject's events, and whether more follow.
-	History(
-		ctx context.Context, t *policy.Tenant, subject string, page backend.HistoryPage,
-	) (events []backend.RecordedEvent, more bool, err error)
-	// EachRecord calls f for every record of a tenant. It stops at the first error from f and
-	// returns that error.
-	EachRecord(ctx context.Context, t *policy.Tenant, f func(rules.Record) error) error
-	// ClusterBound returns the cluster's staleness bound, or 0 while it is unknown. The bound of a
-	// View may be lower.
-	ClusterBound() time.Duration
-}
+	// EverywhereWithin returns the time within which a write takes effect everywhere, or 0 while
+	// that time is unknown. The bound of a View may be lower.
+	EverywhereWithin() time.Duration
 
-// LinkedRecords is a Records whose subjects can be linked. cluster.Node implements it.
-type LinkedRecords interface {
+	// Pseudonym returns the pseudonym of a normalized id.
+	Pseudonym(t *policy.Tenant, subject string) event.Pseudonym
 	// OwnRecord returns two versions of a subject's record, read from the same state. The first
 	// excludes the blocking events of linked ids. The second includes them, as State.Record does.
 	OwnRecord(
 		ctx context.Context, t *policy.Tenant, subject string,
 	) (own, served rules.Record, err error)
-}
+	// LinkedRecords returns the records of a subject's linked ids, as a check would see them. Pass
+	// event.MaxTime for the present. Records for a past time include events recorded after it.
+	LinkedRecords(
+		ctx context.Context, t *policy.Tenant, subject string, at consent.Time,
+	) (map[event.Pseudonym]rules.Record, error)
+	// EachRecord calls f for every record of a tenant. It stops at the first error from f and
+	// returns that error.
+	EachRecord(ctx context.Context, t *policy.Tenant, f func(rules.Record) error) error
+	// SampleRecords is like EachRecord, but visits a random sample until shouldStop returns true.
+	// It returns the fraction of the tenant's records sampled, in (0, 1].
+	SampleRecords(
+		ctx context.Context, t *policy.Tenant, shouldStop func() bool, f func(rules.Record) error,
+	) (fraction float64, err error)
 
-// Pseudonyms is a Records that stores subjects under pseudonyms. cluster.Node implements it.
-type Pseudonyms interface {
-	// Pseudonym returns the pseudonym of a normalized id.
-	Pseudonym(t *policy.Tenant, subject string) event.Pseudonym
+	// History returns a page of a subject's events, and whether more follow.
+	History(
+		ctx context.Context, t *policy.Tenant, subject string, page backend.HistoryPage,
+	) (events []backend.RecordedEvent, more bool, err error)
+	// PersonEvents returns the events of a subject and its linked ids that pass a filter.
+	PersonEvents(
+		ctx context.Context, t *policy.Tenant, subject string,
+		newFilter func() func(*event.Event) bool,
+	) (backend.PersonEvents, error)
+	// PastTenant returns a tenant with the policy that was in effect at the given time, if any.
+	PastTenant(ctx context.Context, name string, at consent.Time) (*policy.Tenant, error)
+	// PastRecord returns a subject's records at the given time. t comes from PastTenant. It returns
+	// consent.ErrPastUnknown if events that applied at that time have since been removed.
+	PastRecord(
+		ctx context.Context, t *policy.Tenant, subject string, at consent.Time,
+	) (backend.PastRecord, error)
+
+	// BeginImport returns the number of a new import, or the given number if that import can be
+	// resumed. 0 means that the import can't be undone.
+	BeginImport(ctx context.Context, tenant string, number uint64) (uint64, error)
+	// Imports returns up to limit of a tenant's imports, in descending order from the given import
+	// number. The last argument caps each import's subject count.
+	Imports(
+		ctx context.Context, tenant string, newest uint64, limit, most int,
+	) ([]backend.ListedImport, error)
+	// SampleUndo calls visit once for each record that an undo of an import may change. It reads a
+	// random sample of the import's subjects until shouldStop returns true, and returns the number
+	// and fraction of subjects sampled.
+	SampleUndo(
+		ctx context.Context, tenant string, number uint64, shouldStop func() bool,
+		visit func(backend.RecordChange),
+	) (sampled int, fraction float64, err error)
+	// UndoImport reverts an import's events for a page of up to limit subjects, and calls visit for
+	// each subject. It returns the next page token, or "" after the last page.
+	UndoImport(
+		ctx context.Context, tenant string, number uint64, page string, limit int,
+		visit func(backend.UndoneSubject),
+	) (next string, revision consent.Revision, err error)
 }
 
 // Policies writes and reads policies.
@@ -74,6 +117,9 @@ type Policies interface {
 	PutPolicy(
 		ctx context.Context, p backend.PolicyPut,
 	) (v backend.PolicyVersion, changed bool, err error)
+	// CheckPolicy returns an error if a new policy is unsafe, given the expired records that were
+	// already deleted.
+	CheckPolicy(tenant string, p *policy.Policy, document []byte) error
 	// Policy returns the given version of a policy, or the newest if version is 0.
 	Policy(ctx context.Context, tenant string, version int64) (backend.PolicyVersion, error)
 	// PolicyVersions returns up to limit versions less than before, newest first, without their
@@ -88,11 +134,17 @@ type Policies interface {
 type Cluster interface {
 	// Status returns the members, and the health of those that are reachable.
 	Status(ctx context.Context) (*consentv1.GetClusterStatusResponse, error)
+	// ReportLoad sets the function that returns this server's current load for the status.
+	ReportLoad(load func() *consentv1.MemberLoad)
+
 	// Join adds this replica to an existing cluster and returns the cluster's id. addresses lists
 	// the members' API addresses, and the first one to respond is used.
 	Join(ctx context.Context, addresses []string) (clusterID string, err error)
 	// RemoveMember removes a replica from the cluster.
 	RemoveMember(ctx context.Context, id string) error
+	// AbandonMember removes a replica whose data is lost, even if it held the last copy of
+	// acknowledged writes.
+	AbandonMember(ctx context.Context, id string) (*consentv1.RemoveMemberResponse, error)
 	// PromoteMember promotes a caught-up learner to a voter.
 	PromoteMember(ctx context.Context, id string) error
 	// DemoteMember demotes a voter to a learner.
@@ -100,6 +152,22 @@ type Cluster interface {
 	// TransferLeadership makes another voter the leader and returns its id. An empty id leaves the
 	// choice to the cluster.
 	TransferLeadership(ctx context.Context, id string) (leader string, err error)
+
+	// SetMaxStaleness changes the cluster's staleness bound.
+	SetMaxStaleness(
+		ctx context.Context, bound time.Duration,
+	) (*consentv1.SetMaxStalenessResponse, error)
+	// FinalizeUpgrade ends the hold of an upgrade.
+	FinalizeUpgrade(ctx context.Context) error
+	// RemoveTenant erases a page of a tenant's subjects, or counts the tenant's data.
+	RemoveTenant(
+		ctx context.Context, r *consentv1.RemoveTenantRequest,
+	) (*consentv1.RemoveTenantResponse, error)
+	// PurgeTenant deletes a tenant completely, or counts its records.
+	PurgeTenant(
+		ctx context.Context, r *consentv1.PurgeTenantRequest,
+	) (*consentv1.PurgeTenantResponse, error)
+
 	// TakeSnapshot snapshots this replica's state and returns the snapshot's last log index.
 	TakeSnapshot(ctx context.Context) (index uint64, err error)
 	// BackUp writes a consistent copy of the whole state, which includes every write acknowledged
@@ -108,6 +176,11 @@ type Cluster interface {
 	// Restore replaces the whole state with a backup. If the backup is incomplete or corrupt, or r
 	// fails, the state is unchanged.
 	Restore(ctx context.Context, replace bool, r io.Reader) (*consentv1.RestoreResponse, error)
+	// RestoreWithoutDenials is like Restore with replace, but doesn't keep the blocking events that
+	// were written after the backup.
+	RestoreWithoutDenials(ctx context.Context, r io.Reader) (*consentv1.RestoreResponse, error)
+	// Merge adds a backup's restrictions to the state.
+	Merge(ctx context.Context, r io.Reader) (*consentv1.MergeResponse, error)
 }
 
 // Watching provides a replica's change feed to near caches. A position is a Raft log index, so it
@@ -122,9 +195,9 @@ type Watching interface {
 	Changes(
 		after consent.Revision, most int, space []backend.ChangedSubject,
 	) (backend.Changes, error)
-	// Beyond returns a channel that is closed once there may be changes after index, and a function
-	// that the caller must call if it stops waiting.
-	Beyond(index uint64) (reached <-chan struct{}, leave func())
+	// ChangedAfter returns a channel that is closed once there may be changes after index, and a
+	// function that the caller must call if it stops waiting.
+	ChangedAfter(index uint64) (reached <-chan struct{}, leave func())
 	// Fill returns a copy of a subject's record as of a single log position, no older than atLeast.
 	// The id must be normalized.
 	Fill(
@@ -150,24 +223,19 @@ type Discovery interface {
 // and fetches missing records. It answers a larger batch or chunk only if all of its records are
 // cached, and otherwise proxies it to a replica, which is faster than fetching the records.
 
-// CacheState is the State of a sidecar. If it also implements Records.ClusterBound, the sidecar
-// itself waits for writes to take effect everywhere.
+// CacheState is the State of a sidecar.
 type CacheState interface {
 	State
-	// Look returns a subject's record and the matching View, fetching the record on a cache miss.
+	// Lookup returns a subject's record and the matching View, fetching the record on a cache miss.
 	// If the View holds a different *Tenant than t, the policy has changed since t was looked up.
-	Look(
+	Lookup(
 		ctx context.Context, t *policy.Tenant, subject string,
 	) (backend.View, rules.Record, error)
-	// Held is like Look, but never blocks. It returns false on a cache miss.
-	Held(t *policy.Tenant, subject string) (backend.View, rules.Record, bool)
-	// Foresee prefetches the CPU cache lines that Held will read for the subjects. It doesn't
+	// Cached is like Lookup, but never blocks. It returns false on a cache miss.
+	Cached(t *policy.Tenant, subject string) (backend.View, rules.Record, bool)
+	// Prefetch loads the CPU cache lines that Cached will read for the subjects. It doesn't
 	// retain the slice.
-	Foresee(t *policy.Tenant, subjects []string)
-}
-
-// LoadReporter is a Cluster that reports the load of each server in its status.
-type LoadReporter interface {
-	// ReportLoad sets the function that returns the current load.
-	ReportLoad(load func() *consentv1.MemberLoad)
+	Prefetch(t *policy.Tenant, subjects []string)
+	// EverywhereWithin is like Records.EverywhereWithin. A sidecar learns it from the replicas.
+	EverywhereWithin() time.Duration
 }

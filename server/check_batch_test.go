@@ -155,7 +155,7 @@ func (oneHitCache) Record(
 	return nil, consent.ErrStale
 }
 
-func (oneHitCache) Look(
+func (oneHitCache) Lookup(
 	context.Context, *policy.Tenant, string,
 ) (backend.View, rules.Record, error) {
 	return backend.View{}, nil, consent.ErrStale

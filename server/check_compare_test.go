@@ -7,6 +7,7 @@ import (
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"github.com/consentd/consentd/server/ops"
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/testing/protocmp"
@@ -48,7 +49,7 @@ func TestCompare(t *testing.T) {
 			t.Errorf("difference %d: error reason = %q, want %s", i, got, reason)
 		}
 	}
-	ops := httptest.NewServer(OpsHandler(OpsOptions{
+	ops := httptest.NewServer(ops.NewHandler(ops.Options{
 		Gatherer: r.registry, Ready: func() error { return nil },
 	}))
 	defer ops.Close()

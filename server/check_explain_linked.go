@@ -18,15 +18,6 @@ import (
 // address is DENY, although she is being profiled. To reveal this, Explain can also evaluate her
 // linked ids.
 
-// GroupRecords is a Records that finds the records of linked ids. cluster.Node implements it.
-type GroupRecords interface {
-	// LinkedRecords returns the records of a subject's linked ids, as a check would see them. Pass
-	// event.MaxTime for the present. Records for a past time include events recorded after it.
-	LinkedRecords(
-		ctx context.Context, t *policy.Tenant, subject string, at consent.Time,
-	) (map[event.Pseudonym]rules.Record, error)
-}
-
 // linkedID is an id linked to the request's subject.
 type linkedID struct {
 	pseudonym event.Pseudonym
@@ -40,8 +31,7 @@ func (s *permissionService) readLinkedIDs(
 	ctx context.Context, r *consentv1.ExplainRequest, at consent.Time, aliases []rules.Record,
 	x *explainer,
 ) error {
-	groups, ok := s.Records.(GroupRecords)
-	if !ok || !r.GetWithLinkedIds() {
+	if !r.GetWithLinkedIds() {
 		return nil
 	}
 	if len(r.GetSuppose()) > 0 {
@@ -49,7 +39,7 @@ func (s *permissionService) readLinkedIDs(
 			"the effect on linked ids, call WriteEvents with validate_only and compare")
 	}
 
-	records, err := groups.LinkedRecords(ctx, x.tenant, x.person.IDs[0], at)
+	records, err := s.Records.LinkedRecords(ctx, x.tenant, x.person.IDs[0], at)
 	if err != nil {
 		return err
 	}

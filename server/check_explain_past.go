@@ -9,26 +9,13 @@ import (
 	"github.com/consentd/consentd/internal/api/checkcore"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// PastRecords is a Records that supports point-in-time reads. cluster.Node implements it.
-type PastRecords interface {
-	// PastTenant returns a tenant with the policy that was in effect at the given time, if any.
-	PastTenant(ctx context.Context, name string, at consent.Time) (*policy.Tenant, error)
-	// PastRecord returns a subject's records at the given time. t comes from PastTenant. It returns
-	// consent.ErrPastUnknown if events that applied at that time have since been removed.
-	PastRecord(
-		ctx context.Context, t *policy.Tenant, subject string, at consent.Time,
-	) (backend.PastRecord, error)
-}
-
 // pastQuestion is the state shared by all requests of a point-in-time Explain call.
 type pastQuestion struct {
-	records        PastRecords
 	at             consent.Time
 	byNewestPolicy bool // use the newest policy, because none existed at the queried time
 }
@@ -37,11 +24,6 @@ type pastQuestion struct {
 func (s *permissionService) explainPast(
 	ctx context.Context, r *consentv1.ExplainRequest,
 ) (*consentv1.ExplainResponse, error) {
-	records, ok := s.Records.(PastRecords)
-	if !ok {
-		return nil, rpcerror.ErrUnimplemented
-	}
-
 	// The view must include every acknowledged write, because any of them may affect the historical
 	// decision.
 	newest := &consentv1.Consistency{
@@ -59,8 +41,8 @@ func (s *permissionService) explainPast(
 		return nil, err
 	}
 
-	then, tenantErr := records.PastTenant(ctx, tenant.Name, at)
-	past := pastQuestion{records: records, at: at}
+	then, tenantErr := s.Records.PastTenant(ctx, tenant.Name, at)
+	past := pastQuestion{at: at}
 	switch {
 	case errors.Is(tenantErr, consent.ErrPastUnknown):
 		// Continue with the current policy, only to list the permissions. Each of them gets
@@ -137,7 +119,7 @@ func (s *permissionService) readPast(
 	var then, today [1 + checkcore.MaxAliases]backend.PersonRecord
 	var recordedThen, hindsight [1 + checkcore.MaxAliases]rules.Record
 	for i, id := range p.IDs[:p.N] {
-		past, err := question.records.PastRecord(ctx, x.tenant, id, question.at)
+		past, err := s.Records.PastRecord(ctx, x.tenant, id, question.at)
 		if err != nil {
 			return err
 		}

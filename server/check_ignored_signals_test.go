@@ -40,7 +40,7 @@ func TestIgnoredSignals(t *testing.T) {
 		}
 	}
 	if considered := checked.GetConsidered(); !considered.GetTcString() || !considered.GetGpc() {
-		t.Errorf("Considered = %v, want tc_string and gpc set, as released clients require",
+		t.Errorf("Considered = %v, want tc_string and gpc set, as the clients require",
 			considered)
 	}
 

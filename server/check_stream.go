@@ -124,7 +124,7 @@ func (s *checkStream) prefetch() {
 	}
 
 	defer clear(subjects)
-	s.service.reader.cache.Foresee(tenant, subjects)
+	s.service.reader.cache.Prefetch(tenant, subjects)
 }
 
 // answerOrDefer adds the answer to a check, or defers a check that may block.
@@ -199,7 +199,7 @@ func (s *checkStream) admit(question *wire.StreamQuestion) (held auth.Reservatio
 	if question.None {
 		return held, rpcerror.Invalid("check", "missing: send subject and permissions")
 	}
-	if question.Beyond && s.service.isSidecar() {
+	if question.HasUnknown && s.service.isSidecar() {
 		return held, rpcerror.Invalid("check", "the message has unknown fields: upgrade the "+
 			"sidecar, or call a replica directly")
 	}

@@ -6,13 +6,12 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/transport"
+	"github.com/consentd/consentd/server/transport"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
@@ -82,20 +81,6 @@ func (s *clusterService) JoinCluster(
 	return response, nil
 }
 
-// GoneMemberRemover is a Cluster that can remove a replica even if it held the last copy of
-// acknowledged writes.
-type GoneMemberRemover interface {
-	// RemoveGoneMember removes a replica whose data is lost. If the replica may have held the last
-	// copy of acknowledged writes, the result describes why it stopped.
-	RemoveGoneMember(ctx context.Context, id string) (lost *consentv1.MemberStop, err error)
-}
-
-// memberAbandoner is a Cluster that also reports whether such a removal has started a new epoch. It
-// is preferred to GoneMemberRemover.
-type memberAbandoner interface {
-	AbandonMember(ctx context.Context, id string) (*consentv1.RemoveMemberResponse, error)
-}
-
 func (s *clusterService) RemoveMember(
 	ctx context.Context, r *consentv1.RemoveMemberRequest,
 ) (*consentv1.RemoveMemberResponse, error) {
@@ -105,14 +90,7 @@ func (s *clusterService) RemoveMember(
 	}
 
 	err := changeMember(ctx, r.GetId(), func(ctx context.Context, id string) (err error) {
-		switch cluster := s.Cluster.(type) {
-		case memberAbandoner:
-			response, err = cluster.AbandonMember(ctx, id)
-		case GoneMemberRemover:
-			response.Lost, err = cluster.RemoveGoneMember(ctx, id)
-		default:
-			err = rpcerror.ErrUnimplemented
-		}
+		response, err = s.Cluster.AbandonMember(ctx, id)
 		return err
 	})
 	return response, err
@@ -159,64 +137,32 @@ func (s *clusterService) TakeSnapshot(
 	return &consentv1.TakeSnapshotResponse{Index: index}, rpcerror.Public(err)
 }
 
-// boundSetter is a Cluster whose staleness bound can be changed.
-type boundSetter interface {
-	SetMaxStaleness(
-		ctx context.Context, bound time.Duration,
-	) (*consentv1.SetMaxStalenessResponse, error)
-}
-
 func (s *clusterService) SetMaxStaleness(
 	ctx context.Context, r *consentv1.SetMaxStalenessRequest,
 ) (*consentv1.SetMaxStalenessResponse, error) {
-	setter, ok := s.Cluster.(boundSetter)
-	if !ok {
-		return nil, rpcerror.ErrUnimplemented
-	}
 	if err := r.GetMaxStaleness().CheckValid(); err != nil {
 		return nil, rpcerror.Invalid("max_staleness",
 			"missing or invalid: set a duration, such as 30s")
 	}
 
-	response, err := setter.SetMaxStaleness(ctx, r.GetMaxStaleness().AsDuration())
+	response, err := s.Cluster.SetMaxStaleness(ctx, r.GetMaxStaleness().AsDuration())
 	return response, rpcerror.Public(err)
-}
-
-// upgradeFinalizer is a Cluster that can defer finalizing an upgrade.
-type upgradeFinalizer interface {
-	FinalizeUpgrade(ctx context.Context) error
 }
 
 func (s *clusterService) FinalizeUpgrade(
 	ctx context.Context, _ *consentv1.FinalizeUpgradeRequest,
 ) (*consentv1.FinalizeUpgradeResponse, error) {
-	finalizer, ok := s.Cluster.(upgradeFinalizer)
-	if !ok {
-		return nil, rpcerror.ErrUnimplemented
-	}
-	return &consentv1.FinalizeUpgradeResponse{}, rpcerror.Public(finalizer.FinalizeUpgrade(ctx))
-}
-
-// TenantRemover is a Cluster that can remove tenants.
-type TenantRemover interface {
-	// RemoveTenant erases a page of a tenant's subjects, or counts the tenant's data.
-	RemoveTenant(
-		ctx context.Context, r *consentv1.RemoveTenantRequest,
-	) (*consentv1.RemoveTenantResponse, error)
+	return &consentv1.FinalizeUpgradeResponse{}, rpcerror.Public(s.Cluster.FinalizeUpgrade(ctx))
 }
 
 func (s *clusterService) RemoveTenant(
 	ctx context.Context, r *consentv1.RemoveTenantRequest,
 ) (*consentv1.RemoveTenantResponse, error) {
-	remover, ok := s.Cluster.(TenantRemover)
-	if !ok {
-		return nil, rpcerror.ErrUnimplemented
-	}
 	if err := checkRemovedTenant(r.GetTenant()); err != nil {
 		return nil, err
 	}
 
-	response, err := remover.RemoveTenant(ctx, r)
+	response, err := s.Cluster.RemoveTenant(ctx, r)
 	return response, rpcerror.Public(err)
 }
 

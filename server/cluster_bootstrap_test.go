@@ -17,6 +17,8 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
+	"github.com/consentd/consentd/server/peerrpc"
+	"github.com/consentd/consentd/server/transport"
 	"github.com/google/uuid"
 )
 
@@ -33,14 +35,14 @@ func startReplica(t *testing.T, listener net.Listener, o cluster.Options) *repli
 	if err != nil {
 		t.Fatal(err)
 	}
-	peers := server.NewPeers(wire.DialPeer)
+	peers := peerrpc.NewClient(peerrpc.ClientOptions{Dial: wire.DialPeer})
 	o.DataDir, o.Wire, o.Peers, o.Listen =
 		t.TempDir(), wire, peers, []string{listener.Addr().String()}
 	node, err := cluster.New(o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	forPeers, err := server.NewPeerServer(server.PeerServerOptions{Backend: node})
+	forPeers, err := peerrpc.NewServer(peerrpc.ServerOptions{Backend: node})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,8 +96,8 @@ func TestClusterFormsOverTheNetwork(t *testing.T) {
 	listeners := make([]net.Listener, 4)
 	for i := range listeners {
 		var err error
-		if listeners[i], err = server.Listen(
-			t.Context(), "127.0.0.1:0", server.ListenOptions{},
+		if listeners[i], err = transport.Listen(
+			t.Context(), "127.0.0.1:0", transport.ListenOptions{},
 		); err != nil {
 			t.Fatal(err)
 		}

@@ -4,37 +4,13 @@ import (
 	"context"
 	"time"
 
-	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/impact"
-	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // A preview may be unable to read all records before its deadline. It then stops early, and
 // extrapolates from the sample. Estimates are opt-in, because a client that doesn't know the
 // estimate field would present the counts as exact.
-
-// RecordSampler is a Records that can read a random sample. cluster.Node implements it.
-type RecordSampler interface {
-	// SampleRecords is like EachRecord, but visits a random sample until shouldStop returns true.
-	// It returns the fraction of the tenant's records sampled, in (0, 1].
-	SampleRecords(
-		ctx context.Context, t *policy.Tenant, shouldStop func() bool,
-		f func(rules.Record) error,
-	) (fraction float64, err error)
-}
-
-// UndoSampler is an ImportLister that can preview an undo for a random sample. cluster.Node
-// implements it.
-type UndoSampler interface {
-	// SampleUndo is like PreviewUndo, but visits a random sample of the import's subjects until
-	// shouldStop returns true. It returns the number and fraction of subjects sampled.
-	SampleUndo(
-		ctx context.Context, tenant string, number uint64, shouldStop func() bool,
-		visit func(backend.RecordChange),
-	) (sampled int, fraction float64, err error)
-}
 
 // sampleEnd is a sampling deadline. The zero value means that all records are read.
 type sampleEnd struct{ at time.Time }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"hash/fnv"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -19,9 +20,10 @@ import (
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/rules/version"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// memoryBackend implements State, Records and Policies in memory. It uses package consent to fold
+// memoryBackend implements State, Records and Policies in memory. It uses package rules to fold
 // events, and is guarded by a single mutex.
 type memoryBackend struct {
 	mu       sync.Mutex
@@ -318,7 +320,55 @@ func (m *memoryBackend) EachRecord(
 	return ctx.Err()
 }
 
-func (m *memoryBackend) ClusterBound() time.Duration { return m.bound }
+func (m *memoryBackend) SampleRecords(
+	ctx context.Context, t *policy.Tenant, _ func() bool, f func(rules.Record) error,
+) (float64, error) {
+	return 1, m.EachRecord(ctx, t, f)
+}
+
+// PersonEvents returns all of the subject's own events, and none of its linked ids.
+func (m *memoryBackend) PersonEvents(
+	ctx context.Context, t *policy.Tenant, subject string, _ func() func(*event.Event) bool,
+) (backend.PersonEvents, error) {
+	events, _, err := m.History(ctx, t, subject, backend.HistoryPage{Limit: math.MaxInt})
+	own, _ := m.records(t, subject)
+	return backend.PersonEvents{
+		IDs:         [][]backend.RecordedEvent{events},
+		LacksLinked: own.HasLinks(),
+		Overrides:   unknownOverrides{},
+	}, err
+}
+
+// unknownOverrides assumes that a later event may have overridden any opt-out.
+type unknownOverrides struct{}
+
+func (unknownOverrides) Last(*policy.Tenant, event.Kind, *policy.Permission) consent.Time {
+	return event.MaxTime
+}
+
+// PastRecord treats every history as too long, so explanations list no events.
+func (*memoryBackend) PastRecord(
+	context.Context, *policy.Tenant, string, consent.Time,
+) (backend.PastRecord, error) {
+	return backend.PastRecord{}, consent.ErrLongHistory
+}
+
+func (*memoryBackend) PastTenant(context.Context, string, consent.Time) (*policy.Tenant, error) {
+	return nil, rpcerror.ErrUnimplemented
+}
+
+func (*memoryBackend) LinkedRecords(
+	context.Context, *policy.Tenant, string, consent.Time,
+) (map[event.Pseudonym]rules.Record, error) {
+	return nil, nil
+}
+
+func (m *memoryBackend) ClusterBound() time.Duration     { return m.bound }
+func (m *memoryBackend) EverywhereWithin() time.Duration { return m.bound }
+func (*memoryBackend) LostWrites() error                 { return nil }
+func (*memoryBackend) Migrating() error                  { return nil }
+
+func (*memoryBackend) CheckPolicy(string, *policy.Policy, []byte) error { return nil }
 
 func (m *memoryBackend) PutPolicy(
 	_ context.Context, p backend.PolicyPut,
@@ -517,7 +567,7 @@ func (m *memoryBackend) Changes(
 	return now, nil
 }
 
-func (m *memoryBackend) Beyond(index uint64) (reached <-chan struct{}, leave func()) {
+func (m *memoryBackend) ChangedAfter(index uint64) (reached <-chan struct{}, leave func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	moved := make(chan struct{})

@@ -22,6 +22,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/transport"
 )
 
 // proxyExample describes a config file in examples/proxies and the program that runs it.
@@ -87,7 +88,7 @@ func (p proxyExample) test(t *testing.T) {
 		files := testca.New(t).Issue(t, "consentd-1", func(c *x509.Certificate) {
 			c.IPAddresses = []net.IP{net.IPv4(127, 0, 0, 1)}
 		})
-		credentials := must[*TLS](t)(NewTLS(TLSOptions{Cert: files.Cert, Key: files.Key}))
+		credentials := mustTLS(t, transport.TLSOptions{Cert: files.Cert, Key: files.Key})
 		t.Cleanup(credentials.Close)
 		r := newHTTPRig(t, func(o *Options) {
 			o.HTTP.Listener = credentials.Listener(farListener{o.HTTP.Listener})
@@ -281,7 +282,8 @@ func checkProxy(t *testing.T, r *httpRig, address string) {
 	want("never asked", "", "NO_CONSENT")
 	r.write(t, grant("customer-1", "recommendations/web"))
 	want("consented", "recommendations/web", "CONSENT")
-	r.write(t, eventOf("customer-1", consentv1.EventKind_EVENT_KIND_WITHDRAWN, "recommendations/web"))
+	r.write(t,
+		eventOf("customer-1", consentv1.EventKind_EVENT_KIND_WITHDRAWN, "recommendations/web"))
 	want("withdrawn", "", "WITHDRAWN")
 	if err := r.server.Drain(background(t)); err != nil {
 		t.Fatal(err)

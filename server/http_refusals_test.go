@@ -20,7 +20,7 @@ import (
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/gateway"
-	"github.com/consentd/consentd/server/internal/transport"
+	"github.com/consentd/consentd/server/transport"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/stats"
@@ -256,7 +256,7 @@ func TestCallersOverTLS(t *testing.T) {
 	pair := must[tls.Certificate](t)(tls.LoadX509KeyPair(files.Cert, files.Key))
 	trusted := x509.NewCertPool()
 	trusted.AddCert(ca.Certificate)
-	secured := must[*TLS](t)(NewTLS(TLSOptions{
+	secured := must[*transport.TLS](t)(transport.NewTLS(transport.TLSOptions{
 		Cert: files.Cert, Key: files.Key, ClientCA: files.CA,
 	}))
 	t.Cleanup(secured.Close)
@@ -327,7 +327,7 @@ func TestCallersOverTLS(t *testing.T) {
 // can't connect to.
 func TestHTTPOnUnixSocket(t *testing.T) {
 	path := testnet.SocketPath(t)
-	listener := must[net.Listener](t)(Listen(background(t), "unix://"+path, ListenOptions{}))
+	listener := mustListen(t, "unix://"+path)
 	r := newHTTPRig(t, func(o *Options) {
 		_ = o.HTTP.Listener.Close()
 		o.HTTP.Listener = listener

@@ -154,7 +154,8 @@ func (s *importSession) correctClockSkew(
 			// latest result.
 			at := sent.Event.OccurredAt
 			for _, id := range person {
-				corrected := rules.CorrectClockSkew(sent.Event, id.Before, names, sent.Event.OccurredAt)
+				corrected := rules.CorrectClockSkew(sent.Event, id.Before, names,
+					sent.Event.OccurredAt)
 				at = max(at, corrected.OccurredAt)
 			}
 			row.events[n].Event = sent.Event.FromStream(at)

@@ -44,10 +44,10 @@ func (m *memoryBackend) Imports(
 	return []backend.ListedImport{{Number: memoryImport}}, m.injectedError("Imports")
 }
 
-func (m *memoryBackend) PreviewUndo(
-	context.Context, string, uint64, func(backend.RecordChange),
-) error {
-	return m.injectedError("PreviewUndo")
+func (m *memoryBackend) SampleUndo(
+	context.Context, string, uint64, func() bool, func(backend.RecordChange),
+) (int, float64, error) {
+	return 0, 1, m.injectedError("SampleUndo")
 }
 
 // TestUndoImport checks that the response counts the changed decisions and lists the rows that have

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"runtime"
 	"strings"
@@ -19,6 +18,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/gateway"
+	"github.com/consentd/consentd/server/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
@@ -72,19 +72,16 @@ func newIntakeRig(t *testing.T, kind socketKind, change ...func(*Options)) *inta
 	t.Helper()
 	memory := newMemory()
 	memory.put(t, defaultTenant, testPolicy)
-	listen := func(address string) net.Listener {
-		return must[net.Listener](t)(Listen(t.Context(), address, ListenOptions{}))
-	}
 	o := Options{
 		State: memory, Records: memory, Policies: memory,
-		HTTP: &HTTPOptions{Listener: listen("127.0.0.1:0")},
+		HTTP: &HTTPOptions{Listener: mustListen(t, "127.0.0.1:0")},
 	}
 
 	scheme, address := "passthrough:///", "127.0.0.1:0"
 	if kind.isUnix {
 		scheme, address = "unix://", "unix://"+testnet.SocketPath(t)
 	}
-	listener := listen(address)
+	listener := mustListen(t, address)
 	creds := insecure.NewCredentials()
 	if kind.hasTLS {
 		o.TransportCredentials, creds = newCredentials(t)
@@ -125,7 +122,7 @@ func newCredentials(t *testing.T) (server, client credentials.TransportCredentia
 	t.Helper()
 	ca := testca.New(t)
 	files := ca.Issue(t, "api.example.org")
-	secured := must[*TLS](t)(NewTLS(TLSOptions{Cert: files.Cert, Key: files.Key}))
+	secured := mustTLS(t, transport.TLSOptions{Cert: files.Cert, Key: files.Key})
 	t.Cleanup(func() { secured.Close() })
 
 	trusted := x509.NewCertPool()

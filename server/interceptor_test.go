@@ -360,7 +360,7 @@ var backendCalls = map[string][]string{
 	"BeginImport":        {"View", "BeginImport"},
 	"UndoImport":         {"View", "UndoImport"},
 	"CountRecords":       {"View", "Record", "EachRecord"},
-	"ListImports":        {"View", "Imports", "PreviewUndo"},
+	"ListImports":        {"View", "Imports", "SampleUndo"},
 	"GetRecord":          {"View", "Record"},
 	"ListEvents":         {"View", "History"},
 	"Watch":              {"Changes", "Policy"},

@@ -18,7 +18,7 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/gateway"
-	"github.com/consentd/consentd/server/internal/transport"
+	"github.com/consentd/consentd/server/transport"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"

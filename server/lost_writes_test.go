@@ -46,7 +46,7 @@ func TestCheckNamesMigration(t *testing.T) {
 }
 
 // TestPongDuringMigration checks that the freshness proof appears only in the migration field,
-// which released near caches ignore.
+// which older near caches ignore.
 func TestPongDuringMigration(t *testing.T) {
 	w := newRig(t, whileMigrating).watchFrom(t, &consentv1.WatchStart{})
 	w.reset(t, consentv1.WatchResetReason_WATCH_RESET_REASON_START)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/ops"
 	"google.golang.org/grpc/codes"
 )
 
@@ -29,7 +30,7 @@ func TestMetrics(t *testing.T) {
 	wantError(t, err, codes.InvalidArgument, "INVALID_ARGUMENT")
 	_, err = r.policies.PutPolicy(background(t), &consentv1.PutPolicyRequest{})
 	wantError(t, err, codes.InvalidArgument, "INVALID_ARGUMENT")
-	server := httptest.NewServer(OpsHandler(OpsOptions{
+	server := httptest.NewServer(ops.NewHandler(ops.Options{
 		Gatherer: r.registry, Ready: func() error { return nil },
 	}))
 	defer server.Close()

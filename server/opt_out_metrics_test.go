@@ -206,7 +206,9 @@ func TestFailedOptOutsOverGRPC(t *testing.T) {
 		r := newRig(t)
 		r.memory.fail = func(string) error { return consent.ErrNoLeader }
 		_, _ = r.records.WriteEvents(background(t), &consentv1.WriteEventsRequest{
-			Events: []*consentv1.Event{eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, web)},
+			Events: []*consentv1.Event{
+				eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, web),
+			},
 		})
 		r.wantFailedOptOuts(t, "NO_LEADER 1")
 	})

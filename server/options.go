@@ -59,7 +59,7 @@ type Options struct {
 	// every call.
 	Callers *callers.File
 
-	// TransportCredentials, if non-nil, enables TLS. See NewTLS.
+	// TransportCredentials, if non-nil, enables TLS. See transport.NewTLS.
 	TransportCredentials credentials.TransportCredentials
 
 	HTTP *HTTPOptions // if non-nil, also serves the API as HTTP/JSON
@@ -75,8 +75,8 @@ type Options struct {
 
 // HTTPOptions configure the HTTP/JSON API. Listener is required.
 type HTTPOptions struct {
-	// Listener may return *tls.Conn connections, as TLS.Listener does. Their ALPN protocols must be
-	// h2 and http/1.1. A verified client certificate identifies the caller.
+	// Listener may return *tls.Conn connections, as transport.TLS.Listener does. Their ALPN
+	// protocols must be h2 and http/1.1. A verified client certificate identifies the caller.
 	Listener net.Listener
 	// AllowOrigins lists the origins that may use the API, such as https://shop.example.
 	AllowOrigins []string

@@ -208,10 +208,6 @@ func protoFlips(compared *impact.Comparison) (flips []*consentv1.Flip) {
 func (s *policyService) sampleRecords(
 	ctx context.Context, t *policy.Tenant, end sampleEnd, f func(rules.Record) error,
 ) (impact.Fraction, error) {
-	sampler, can := s.Records.(RecordSampler)
-	if !can {
-		return 1, s.Records.EachRecord(ctx, t, f)
-	}
-	fraction, err := sampler.SampleRecords(ctx, t, end.isReached, f)
+	fraction, err := s.Records.SampleRecords(ctx, t, end.isReached, f)
 	return impact.Fraction(fraction), err
 }

@@ -83,7 +83,7 @@ func (r *recordReader) readPerson(
 		ids, records := p.IDs[:p.N], p.Records[:p.N]
 		switch {
 		case mode == readview.Blocking:
-			exact, err = checkcore.LookAll(ctx, r.cache, tenant, ids, records)
+			exact, err = checkcore.LookupAll(ctx, r.cache, tenant, ids, records)
 		case p.misses == nil:
 			exact, err = readCachedRecords(r.cache, tenant, ids, records)
 		default:
@@ -153,25 +153,25 @@ func (r *recordReader) readReplica(
 func readCachedRecords(
 	cache checkcore.Cache, t *policy.Tenant, ids []string, records []rules.Record,
 ) (backend.View, error) {
-	exact, cached := checkcore.HeldAll(cache, t, ids, records)
+	exact, cached := checkcore.CachedAll(cache, t, ids, records)
 	if !cached || exact.Tenants[t.Name] != t {
 		return backend.View{}, readview.ErrWouldBlock
 	}
 	return exact, nil
 }
 
-// recoveringCache wraps a sidecar's cache and converts panics in Look to errors, because
-// checkcore.LookAll calls Look from other goroutines.
+// recoveringCache wraps a sidecar's cache and converts panics in Lookup to errors, because
+// checkcore.LookupAll calls Lookup from other goroutines.
 type recoveringCache struct {
 	CacheState
 	tasks *tasks.Group
 }
 
-func (c *recoveringCache) Look(
+func (c *recoveringCache) Lookup(
 	ctx context.Context, t *policy.Tenant, subject string,
 ) (v backend.View, r rules.Record, err error) {
 	defer c.tasks.Recover(ctx, &err)
-	return c.CacheState.Look(ctx, t, subject)
+	return c.CacheState.Lookup(ctx, t, subject)
 }
 
 // block is a group of subjects whose records are read in one batch.

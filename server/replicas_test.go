@@ -19,6 +19,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/peerrpc"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
@@ -41,7 +42,7 @@ func startReplica(
 	wire := must[*cluster.PeerMux](t)(cluster.OpenPeerMux(background(t), cluster.PeerMuxOptions{
 		Listen: "127.0.0.1:0",
 	}))
-	peers := NewPeers(wire.DialPeer)
+	peers := peerrpc.NewClient(peerrpc.ClientOptions{Dial: wire.DialPeer})
 	node := must[*cluster.Node](t)(cluster.New(cluster.Options{
 		DataDir: t.TempDir(), NodeID: id, PseudonymKeyFile: key, MinFreeBytes: -1, Wire: wire,
 		Peers:           peers,
@@ -55,7 +56,7 @@ func startReplica(
 		State: node, Records: node, Policies: node, Cluster: node, Discovery: node, Watching: node,
 		Ready: node.Ready,
 	}))
-	among := must[*PeerServer](t)(NewPeerServer(PeerServerOptions{Backend: node}))
+	among := must[*peerrpc.Server](t)(peerrpc.NewServer(peerrpc.ServerOptions{Backend: node}))
 	r.connect(t, listener.Addr().String())
 
 	ctx, cancel := context.WithCancel(context.Background())
@@ -100,7 +101,7 @@ func startCluster(t *testing.T) (leader *replica, followers []*replica) {
 	var addresses []string
 	for range 3 {
 		listeners = append(listeners,
-			must[net.Listener](t)(Listen(background(t), "127.0.0.1:0", ListenOptions{})))
+			mustListen(t, "127.0.0.1:0"))
 		addresses = append(addresses, listeners[len(listeners)-1].Addr().String())
 	}
 	var replicas []*replica

@@ -12,6 +12,7 @@ import (
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/consentd/consentd/server/transport"
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -334,4 +335,17 @@ func (r *rig) checkTenant(
 		background(t), &consentv1.CheckRequest{
 			Tenant: tenant, Subject: subject, Permissions: permissions,
 		}))
+}
+
+// mustListen listens on a loopback address or a unix socket.
+func mustListen(tb testing.TB, address string) net.Listener {
+	tb.Helper()
+	listener, err := transport.Listen(background(tb), address, transport.ListenOptions{})
+	return must[net.Listener](tb)(listener, err)
+}
+
+// mustTLS returns the credentials of a server. The caller closes them.
+func mustTLS(tb testing.TB, o transport.TLSOptions) *transport.TLS {
+	tb.Helper()
+	return must[*transport.TLS](tb)(transport.NewTLS(o))
 }

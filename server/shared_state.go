@@ -8,7 +8,6 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/lib/pacer"
-	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/auth"
@@ -16,7 +15,6 @@ import (
 	"github.com/consentd/consentd/server/internal/propagation"
 	"github.com/consentd/consentd/server/internal/proxy"
 	"github.com/consentd/consentd/server/internal/readview"
-	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/tasks"
 	"github.com/consentd/consentd/server/internal/telemetry"
 )
@@ -49,7 +47,7 @@ type sharedState struct {
 
 // newSharedState wires up the components. The options must be validated, with defaults applied.
 func newSharedState(o Options) *sharedState {
-	loader := readview.NewLoader(readview.Options{State: o.State, Bounds: o.Records, Now: o.Now})
+	loader := readview.NewLoader(readview.Options{State: o.State, Bounds: boundsOf(o), Now: o.Now})
 	c := &sharedState{
 		Options:      o,
 		audit:        auth.NewAuditLog(o.Logger),
@@ -96,6 +94,16 @@ func newSharedState(o Options) *sharedState {
 	return c
 }
 
+// boundsOf returns the backend that knows the cluster's staleness bound, or nil for a server that
+// only answers checks.
+func boundsOf(o Options) readview.Bounds {
+	if o.Records != nil {
+		return o.Records
+	}
+	cache, _ := o.State.(CacheState)
+	return cache
+}
+
 // untimedServices returns the services whose slow calls aren't logged.
 func untimedServices(o Options) []string {
 	// Membership changes are expected to be slow.
@@ -133,28 +141,16 @@ func (c *sharedState) needsReplica(err error, unknownFields bool) bool {
 		(errors.Is(err, consent.ErrUnknownTenant) || (err == nil && unknownFields))
 }
 
-// ownRecord calls LinkedRecords.OwnRecord, or returns ErrUnimplemented if the backend lacks it.
-func (c *sharedState) ownRecord(
-	ctx context.Context, t *policy.Tenant, subject string,
-) (own, served rules.Record, err error) {
-	linked, ok := c.Records.(LinkedRecords)
-	if !ok {
-		return nil, nil, rpcerror.ErrUnimplemented
-	}
-	return linked.OwnRecord(ctx, t, subject)
-}
-
 // logReads records reads of the subjects' records in the audit log. If it fails, the call must not
 // return the data.
 func (c *sharedState) logReads(ctx context.Context, t *policy.Tenant, subjects ...string) error {
 	caller := backend.CallerOf(ctx)
-	pseudonyms, ok := c.Records.(Pseudonyms)
-	if caller == "" || !ok {
-		return nil // audit lines need an authenticated caller and a pseudonym
+	if caller == "" {
+		return nil // audit lines need an authenticated caller
 	}
 
 	for _, subject := range subjects {
-		if err := c.audit.Read(caller, t.Name, pseudonyms.Pseudonym(t, subject)); err != nil {
+		if err := c.audit.Read(caller, t.Name, c.Records.Pseudonym(t, subject)); err != nil {
 			return err
 		}
 	}

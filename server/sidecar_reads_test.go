@@ -213,7 +213,7 @@ type boundedCache struct {
 	bound time.Duration
 }
 
-func (n boundedCache) ClusterBound() time.Duration { return n.bound }
+func (n boundedCache) EverywhereWithin() time.Duration { return n.bound }
 
 // TestLostReadsAreRetried checks that in-flight reads are retried on a new connection when the
 // connection to a replica drops.

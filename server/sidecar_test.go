@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
@@ -30,7 +31,7 @@ type memoryCache struct {
 	beforeFetch func() // called before a missing record is fetched
 }
 
-func (n *memoryCache) Look(
+func (n *memoryCache) Lookup(
 	ctx context.Context, t *policy.Tenant, subject string,
 ) (backend.View, rules.Record, error) {
 	if n.beforeFetch != nil && !n.isCached(subject) {
@@ -44,9 +45,12 @@ func (n *memoryCache) Look(
 	return view, record, err
 }
 
-func (n *memoryCache) Foresee(*policy.Tenant, []string) {}
+func (n *memoryCache) Prefetch(*policy.Tenant, []string) {}
 
-func (n *memoryCache) Held(t *policy.Tenant, subject string) (backend.View, rules.Record, bool) {
+// EverywhereWithin is unknown, so the sidecar leaves the wait for a write to the replica.
+func (n *memoryCache) EverywhereWithin() time.Duration { return 0 }
+
+func (n *memoryCache) Cached(t *policy.Tenant, subject string) (backend.View, rules.Record, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	held := n.seen[subject]

@@ -8,7 +8,6 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/apierrors"
-	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc/codes"
@@ -40,7 +39,7 @@ func (m *statusMapper) toStatus(ctx context.Context, method string, err error) *
 
 	// Add the cause, if known, to a generic "not ready" or "stale" error.
 	if result.Message() == consent.ErrNotReady.Error() {
-		if cause := cmp.Or(readview.LostWrites(m.state), m.ready()); cause != nil {
+		if cause := cmp.Or(m.state.LostWrites(), m.ready()); cause != nil {
 			result = rpcerror.Status(rpcerror.WithText(consent.ErrNotReady, cause.Error()))
 			isOtherCluster = isOtherCluster || apierrors.IsOtherCluster(cause)
 		}
@@ -75,7 +74,7 @@ func (m *statusMapper) logInternalError(ctx context.Context, method string, err 
 
 // lossStatus returns a STALE status if the cluster has lost writes, and nil otherwise.
 func (m *statusMapper) lossStatus() *status.Status {
-	loss := readview.LostWrites(m.state)
+	loss := m.state.LostWrites()
 	switch {
 	case loss == nil:
 		return nil
@@ -103,7 +102,7 @@ func (m *statusMapper) otherClusterStatus() *status.Status {
 // also returns nil on a partitioned server, which is stale anyway and may have missed the end of
 // the migration.
 func (m *statusMapper) migrationStatus() *status.Status {
-	cause := readview.Migrating(m.state)
+	cause := m.state.Migrating()
 	if cause == nil || m.ready() != nil {
 		return nil
 	}

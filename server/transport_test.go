@@ -12,6 +12,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
+	"github.com/consentd/consentd/server/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
@@ -35,7 +36,7 @@ func TestRemovedSocket(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	path := testnet.SocketPath(t)
-	l := must[net.Listener](t)(Listen(background(t), "unix://"+path, ListenOptions{}))
+	l := mustListen(t, "unix://"+path)
 	s := must[*Server](t)(New(Options{State: newMemory()}))
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(l) }()
@@ -63,14 +64,14 @@ func TestUnixSocketWithTLS(t *testing.T) {
 	r := newRig(t)
 	ca := testca.New(t)
 	files := ca.Issue(t, "api.example.org")
-	secured := must[*TLS](t)(NewTLS(TLSOptions{Cert: files.Cert, Key: files.Key}))
+	secured := mustTLS(t, transport.TLSOptions{Cert: files.Cert, Key: files.Key})
 	defer secured.Close()
 	trusted := x509.NewCertPool()
 	trusted.AddCert(ca.Certificate)
 	client := &tls.Config{RootCAs: trusted, ServerName: "api.example.org"}
 
 	socket := "unix://" + testnet.SocketPath(t)
-	listener := must[net.Listener](t)(Listen(t.Context(), socket, ListenOptions{}))
+	listener := mustListen(t, socket)
 	server := must[*Server](t)(New(Options{
 		State: r.memory, TransportCredentials: secured,
 	}))

@@ -120,7 +120,7 @@ func TestRequestsFlushHeldChanges(t *testing.T) {
 }
 
 // TestSidecarWithLowBoundReadsItsWrite checks that a write reaches a sidecar within one ping
-// period, which is how long released sidecars wait for their own writes. It tests the worst case: a
+// period, which is how long older sidecars wait for their own writes. It tests the worst case: a
 // write just after a fan-out round and a ping.
 func TestSidecarWithLowBoundReadsItsWrite(t *testing.T) {
 	const period = 10 * time.Millisecond

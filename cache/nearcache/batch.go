@@ -82,8 +82,8 @@ func (b *batch) isBackingOff() bool {
 func (b *batch) Fetch(ctx context.Context) {
 	b.isFetched = true
 
-	// Skip the fetch if the cache is stale or fills are being rejected. batch.Look then returns the
-	// error immediately.
+	// Skip the fetch if the cache is stale or fills are being rejected. batch.Lookup then returns
+	// the error immediately.
 	view := b.cache.View()
 	if _, isFresh := view.Age(b.watcher.now()); !isFresh || b.admitFill() != nil {
 		return
@@ -111,7 +111,7 @@ func (b *batch) request(atLeast consent.Revision) {
 	for i := range b.misses {
 		m := &b.misses[i]
 		wanted := cache.FillRequest{Tenant: m.tenant.Name, Subject: m.subject, AtLeast: atLeast}
-		// Ignore a full queue here. batch.Look reports it later.
+		// Ignore a full queue here. batch.Lookup reports it later.
 		m.fill, _ = b.fills.joinLocked(wanted)
 	}
 }
@@ -142,9 +142,9 @@ func (b *batch) store(m *miss) {
 	}
 }
 
-// Held returns the record that the batch fetched if it is still current, and otherwise looks in the
-// cache.
-func (b *batch) Held(t *policy.Tenant, subject string) (backend.View, rules.Record, bool) {
+// Cached returns the record that the batch fetched if it is still current, and otherwise looks in
+// the cache.
+func (b *batch) Cached(t *policy.Tenant, subject string) (backend.View, rules.Record, bool) {
 	if m := b.find(t, subject); m != nil {
 		if view, isExact := b.exactView(m); isExact {
 			return view, m.result.Record, true
@@ -153,15 +153,15 @@ func (b *batch) Held(t *policy.Tenant, subject string) (backend.View, rules.Reco
 	return b.cache.Peek(t, subject)
 }
 
-// HeldEach implements checkcore.Batch.
-func (b *batch) HeldEach(t *policy.Tenant, ids []string, records []rules.Record, held []bool) {
+// CachedEach implements checkcore.Batch.
+func (b *batch) CachedEach(t *policy.Tenant, ids []string, records []rules.Record, held []bool) {
 	if !b.isFetched {
 		b.cache.PeekEach(t, ids, records, held)
 		return
 	}
 
 	for i, id := range ids {
-		view, record, isHeld := b.Held(t, id)
+		view, record, isHeld := b.Cached(t, id)
 		records[i] = record
 		held[i] = isHeld && view.Tenants[t.Name] == t
 	}

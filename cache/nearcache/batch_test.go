@@ -50,9 +50,9 @@ func TestBatchSharesOneMessage(t *testing.T) {
 		synctest.Wait()
 		for i, subject := range subjects {
 			for _, cache := range []checkcore.Cache{b, r.Cache} {
-				_, record, isHeld := cache.Held(r.shop(), subject)
+				_, record, isHeld := cache.Cached(r.shop(), subject)
 				if !isHeld || record.Index() != uint64(i+1) {
-					r.t.Fatalf("%T.Held(%q) = %v, want a cached record with index %d",
+					r.t.Fatalf("%T.Cached(%q) = %v, want a cached record with index %d",
 						cache, subject, record, i+1)
 				}
 			}
@@ -87,9 +87,9 @@ func TestBatchDropsOutdatedRecords(t *testing.T) {
 
 				r.stream.Send(tt.change)
 				synctest.Wait()
-				view, _, isHeld := b.Held(tenant, "4")
+				view, _, isHeld := b.Cached(tenant, "4")
 				if isHeld != tt.isHeld || (isHeld && view.Revision.Index != 1001) {
-					r.t.Errorf("Held() = %t at %+v, want %t (at index 1001 if true)",
+					r.t.Errorf("Cached() = %t at %+v, want %t (at index 1001 if true)",
 						isHeld, view.Head, tt.isHeld)
 				}
 			})
@@ -106,16 +106,16 @@ func TestLateRecordIsRequestedOnce(t *testing.T) {
 		batchTimeout := r.cache.View().Bound / batchWaitPart
 		b, fills, fetched := r.startBatch("4")
 		<-fetched
-		if _, _, isHeld := b.Held(r.shop(), "4"); isHeld || time.Since(began) != batchTimeout {
-			r.t.Fatalf("Held() = %t after %s, want false after %s",
+		if _, _, isHeld := b.Cached(r.shop(), "4"); isHeld || time.Since(began) != batchTimeout {
+			r.t.Fatalf("Cached() = %t after %s, want false after %s",
 				isHeld, time.Since(began), batchTimeout)
 		}
 
 		reply := filled(r.t, fills)
 		time.AfterFunc(time.Millisecond, func() { r.stream.Send(reply) })
-		_, record, err := b.Look(r.t.Context(), r.shop(), "4")
+		_, record, err := b.Lookup(r.t.Context(), r.shop(), "4")
 		if err != nil || record.Index() != 4 || len(r.stream.Fills) > 0 {
-			r.t.Errorf("Look() = %v, %v with %d extra requests, want record 4 and no extra "+
+			r.t.Errorf("Lookup() = %v, %v with %d extra requests, want record 4 and no extra "+
 				"requests", record, err, len(r.stream.Fills))
 		}
 	})

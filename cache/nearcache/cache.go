@@ -154,17 +154,17 @@ func (n *Cache) Close() {
 	n.cache.Close()
 }
 
-// Look returns a subject's record (nil if the subject is unknown) and a View consistent with it.
+// Lookup returns a subject's record (nil if the subject is unknown) and a View consistent with it.
 // The View is at least as new as any View loaded before the call. If the View's tenant is no longer
 // t, the tenant's policy has changed. The caller must not modify the record.
 //
-// On a cache miss, Look fetches the record from a replica, waiting until ctx's deadline or at most
-// the staleness bound. A late record is still cached for the next call. A miss can fail with:
+// On a cache miss, Lookup fetches the record from a replica, waiting until ctx's deadline or at
+// most the staleness bound. A late record is still cached for the next call. A miss can fail with:
 //   - consent.ErrStale, if the last freshness proof is older than the bound;
 //   - consent.ErrNotReady, if no replica is reachable, t is from another epoch, or the id is
 //     mangled;
 //   - consent.ErrOverloaded, or the context's error.
-func (n *Cache) Look(
+func (n *Cache) Lookup(
 	ctx context.Context, t *policy.Tenant, subject string,
 ) (backend.View, rules.Record, error) {
 	if subjectid.RestoredForm(subject) != "" {
@@ -173,7 +173,7 @@ func (n *Cache) Look(
 	return n.cache.Get(ctx, t, subject)
 }
 
-// Record is like Look, but returns no View.
+// Record is like Lookup, but returns no View.
 func (n *Cache) Record(
 	ctx context.Context, t *policy.Tenant, subject string, _ *rules.Buffer,
 ) (rules.Record, error) {
@@ -183,32 +183,32 @@ func (n *Cache) Record(
 	return n.cache.Record(ctx, t, subject)
 }
 
-// Held is like Look, but never fetches on a cache miss.
-func (n *Cache) Held(
+// Cached is like Lookup, but never fetches on a cache miss.
+func (n *Cache) Cached(
 	t *policy.Tenant, subject string,
 ) (v backend.View, r rules.Record, here bool) {
 	return n.cache.Peek(t, subject)
 }
 
-// LookAll is like Look, but reads several records from one consistent state, whereas separate calls
-// could straddle a write. It fills records (nil for unknown subjects), and returns a View at which
-// all are current. If the View's tenant differs from t, the policy has changed and the records must
-// be discarded.
-func (n *Cache) LookAll(
+// LookupAll is like Lookup, but reads several records from one consistent state, whereas separate
+// calls could straddle a write. It fills records (nil for unknown subjects), and returns a View at
+// which all are current. If the View's tenant differs from t, the policy has changed and the
+// records must be discarded.
+func (n *Cache) LookupAll(
 	ctx context.Context, t *policy.Tenant, subjects []string, records []rules.Record,
 ) (backend.View, error) {
-	return checkcore.LookAll(ctx, n, t, subjects, records)
+	return checkcore.LookupAll(ctx, n, t, subjects, records)
 }
 
-// HeldAll is like LookAll, but never fetches on a cache miss.
-func (n *Cache) HeldAll(
+// CachedAll is like LookupAll, but never fetches on a cache miss.
+func (n *Cache) CachedAll(
 	t *policy.Tenant, subjects []string, records []rules.Record,
 ) (v backend.View, here bool) {
-	return checkcore.HeldAll(n, t, subjects, records)
+	return checkcore.CachedAll(n, t, subjects, records)
 }
 
-// Foresee prefetches the memory that Held will read for the subjects. It affects only performance.
-func (n *Cache) Foresee(t *policy.Tenant, subjects []string) { n.cache.Prefetch(t, subjects) }
+// Prefetch loads the memory that Cached will read for the subjects. It affects only performance.
+func (n *Cache) Prefetch(t *policy.Tenant, subjects []string) { n.cache.Prefetch(t, subjects) }
 
 // LastChange returns the latest log position at which a record in the bucket may have changed. A
 // cache reset counts as a change. CheckSegment reports which bucket each subject belongs to.

@@ -258,10 +258,10 @@ func (w *clusterModel) verify(near *Cache, counts *answerCounts) {
 	}
 	w.verifyView(v)
 	shop, subject := v.Tenants["shop"], w.questions.IntN(subjects)
-	exact, record, err := near.Look(w.t.Context(), shop, subjectName(subject))
+	exact, record, err := near.Lookup(w.t.Context(), shop, subjectName(subject))
 	if err != nil {
 		if !errors.Is(err, consent.ErrNotReady) && !errors.Is(err, consent.ErrStale) {
-			w.t.Errorf("Look() = %v, want nil, ErrNotReady or ErrStale", err)
+			w.t.Errorf("Lookup() = %v, want nil, ErrNotReady or ErrStale", err)
 		}
 		counts.refused++
 		return
@@ -273,7 +273,7 @@ func (w *clusterModel) verify(near *Cache, counts *answerCounts) {
 	counts.answered++
 	w.verifyView(exact)
 	w.verifyRecord(exact.Revision, exact.Revision, subject, record)
-	if _, record, here := near.Held(shop, subjectName(subject)); here {
+	if _, record, here := near.Cached(shop, subjectName(subject)); here {
 		counts.held++
 		w.mu.Lock()
 		newest := w.history.Newest().At
@@ -297,7 +297,7 @@ func (w *clusterModel) verifyBatch(near *Cache, shop *policy.Tenant, counts *ans
 	_ = ctxsleep.For(w.t.Context(), w.randomDelay(20*time.Millisecond))
 
 	for _, subject := range asked {
-		if v, record, isHeld := batch.Held(shop, subjectName(subject)); isHeld {
+		if v, record, isHeld := batch.Cached(shop, subjectName(subject)); isHeld {
 			counts.batched++
 			w.verifyView(v)
 			w.verifyRecord(v.Revision, v.Revision, subject, record)
@@ -305,7 +305,7 @@ func (w *clusterModel) verifyBatch(near *Cache, shop *policy.Tenant, counts *ans
 	}
 }
 
-// verifyAll reads several records with LookAll and checks that they all come from the same
+// verifyAll reads several records with LookupAll and checks that they all come from the same
 // revision.
 func (w *clusterModel) verifyAll(near *Cache, shop *policy.Tenant, counts *answerCounts) {
 	w.t.Helper()
@@ -315,7 +315,7 @@ func (w *clusterModel) verifyAll(near *Cache, shop *policy.Tenant, counts *answe
 		names = append(names, subjectName(subject))
 	}
 	records := make([]rules.Record, len(names))
-	v, err := near.LookAll(w.t.Context(), shop, names, records)
+	v, err := near.LookupAll(w.t.Context(), shop, names, records)
 	if err != nil || v.Tenants["shop"] != shop {
 		return // the policy has changed
 	}
@@ -373,8 +373,8 @@ func TestCacheIsExact(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					one := runHistory(t, newClusterModel(t, seed+run, faultRate))
 					if faultRate == 0 && min(one.answered, one.together, one.batched) == 0 {
-						t.Errorf("fault-free run: counts = %+v, want successful Look, LookAll and "+
-							"batch lookups", one)
+						t.Errorf("fault-free run: counts = %+v, want successful Lookup, "+
+							"LookupAll and batch lookups", one)
 					}
 					sum.add(one)
 				})

@@ -92,7 +92,7 @@ func (r *fixture) lookUp(subject string) (wait func() error) {
 
 func (r *fixture) holds(subject string) bool {
 	synctest.Wait()
-	_, _, held := r.Held(r.shop(), subject)
+	_, _, held := r.Cached(r.shop(), subject)
 	return held
 }
 
@@ -178,7 +178,7 @@ func TestLateRecordsDontOverrideChanges(t *testing.T) {
 				r.giveUp("9")
 				r.stream.Send(change, filled(r.t, <-r.stream.Fills))
 				if r.holds("9") {
-					r.t.Error("Held() returned an outdated record, want a miss")
+					r.t.Error("Cached() returned an outdated record, want a miss")
 				}
 			})
 		})

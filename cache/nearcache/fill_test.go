@@ -65,8 +65,8 @@ func TestCacheHoldsRecords(t *testing.T) {
 		t := r.t
 		r.stream.Begin(10)
 		questions := r.answerFills(consent.Revision{Epoch: 7, Index: 10}, 4)
-		if _, _, here := r.Held(r.shop(), "anna"); here {
-			t.Error("Held() before any lookup = true, want false")
+		if _, _, here := r.Cached(r.shop(), "anna"); here {
+			t.Error("Cached() before any lookup = true, want false")
 		}
 		for range 3 {
 			if record, err := r.record(); err != nil || record.Index() != 4 {
@@ -74,21 +74,21 @@ func TestCacheHoldsRecords(t *testing.T) {
 			}
 			synctest.Wait()
 		}
-		if _, record, here := r.Held(r.shop(), "anna"); !here || record.Index() != 4 ||
+		if _, record, here := r.Cached(r.shop(), "anna"); !here || record.Index() != 4 ||
 			*questions != 1 {
-			t.Errorf("Held() = %v, %t after %d fills, want index 4, true after 1 fill",
+			t.Errorf("Cached() = %v, %t after %d fills, want index 4, true after 1 fill",
 				record, here, *questions)
 		}
 		r.answerFills(consent.Revision{Epoch: 7, Index: 12}, 12)
 		r.stream.Send(watchtest.Changes(11, []uint32{4, 6}))
 		synctest.Wait()
-		if _, _, here := r.Held(r.shop(), "anna"); !here {
-			t.Error("Held() after changes to other buckets = false, want true")
+		if _, _, here := r.Cached(r.shop(), "anna"); !here {
+			t.Error("Cached() after changes to other buckets = false, want true")
 		}
 		r.stream.Send(watchtest.Changes(12, []uint32{4, 5, 6}))
 		synctest.Wait()
-		if _, _, here := r.Held(r.shop(), "anna"); here {
-			t.Error("Held() after a change to the record's bucket = true, want false")
+		if _, _, here := r.Cached(r.shop(), "anna"); here {
+			t.Error("Cached() after a change to the record's bucket = true, want false")
 		}
 		if record, err := r.record(); err != nil || record.Index() != 12 {
 			t.Errorf("Record() = %v, %v, want a record with index 12", record, err)
@@ -129,8 +129,8 @@ func TestCacheDropsARecordOfAnotherEpoch(t *testing.T) {
 		if err := <-failed; !errors.Is(err, consent.ErrNotReady) {
 			t.Errorf("Record() across an epoch change = %v, want ErrNotReady", err)
 		}
-		if _, _, here := r.Held(r.shop(), "anna"); here {
-			t.Error("Held() in the new epoch = true, want false")
+		if _, _, here := r.Cached(r.shop(), "anna"); here {
+			t.Error("Cached() in the new epoch = true, want false")
 		}
 	})
 }
@@ -166,8 +166,8 @@ func TestCacheRejectsInvalidRecords(t *testing.T) {
 					t.Errorf("Record() with an invalid fill response = %v, %v, want nil and "+
 						"an error", record, err)
 				}
-				if _, _, here := r.Held(r.shop(), "anna"); here {
-					t.Error("Held() after an invalid fill response = true, want false")
+				if _, _, here := r.Cached(r.shop(), "anna"); here {
+					t.Error("Cached() after an invalid fill response = true, want false")
 				}
 			})
 		})

@@ -41,9 +41,9 @@ func (r *fixture) wantsLoss(text string) {
 	}
 
 	began := time.Now()
-	_, _, err = r.Look(r.t.Context(), r.shop(), "uncached")
+	_, _, err = r.Lookup(r.t.Context(), r.shop(), "uncached")
 	if took := time.Since(began); !errors.Is(err, consent.ErrStale) || took > 0 {
-		r.t.Errorf("Look(uncached) = %v after %v, want ErrStale at once", err, took)
+		r.t.Errorf("Lookup(uncached) = %v after %v, want ErrStale at once", err, took)
 	}
 }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/server"
+	"github.com/consentd/consentd/server/transport"
 	"github.com/google/uuid"
 )
 
@@ -88,11 +89,11 @@ func New(policy string) (_ *Server, err error) {
 		return nil, err
 	}
 
-	api, err := server.Listen(ctx, "127.0.0.1:0", server.ListenOptions{})
+	api, err := transport.Listen(ctx, "127.0.0.1:0", transport.ListenOptions{})
 	if err != nil {
 		return nil, err
 	}
-	web, err := server.Listen(ctx, "127.0.0.1:0", server.ListenOptions{})
+	web, err := transport.Listen(ctx, "127.0.0.1:0", transport.ListenOptions{})
 	if err != nil {
 		return nil, errors.Join(err, api.Close())
 	}

@@ -160,9 +160,9 @@ func (m *member) check(
 	}
 
 	var record rules.Record
-	view, record, answer.IsHit = m.near.Held(tenant, subject)
+	view, record, answer.IsHit = m.near.Cached(tenant, subject)
 	if !answer.IsHit {
-		if view, record, err = m.near.Look(ctx, tenant, subject); err != nil {
+		if view, record, err = m.near.Lookup(ctx, tenant, subject); err != nil {
 			return answer, err
 		}
 	}

@@ -179,6 +179,9 @@ func (m *Mux) reverify() {
 	})
 }
 
+// Certs returns the store of this replica's certificate, or nil without TLS.
+func (m *Mux) Certs() *certs.Store { return m.certs }
+
 // CertificateExpires returns when other replicas stop accepting this replica's certificate, or the
 // zero time without TLS.
 func (m *Mux) CertificateExpires() time.Time {

@@ -49,8 +49,6 @@ type Options struct {
 // key, and the peer CA certificates. The replica's certificate contains its node id.
 type TLSFiles = certs.Files
 
-type certsRef = certs.Ref
-
 // Limits on the duration of a handshake (TLS and preface), and on concurrent handshakes.
 const (
 	defaultHandshakeTimeout = 5 * time.Second
@@ -74,7 +72,6 @@ var keepAlive = net.KeepAliveConfig{
 // preface that contains the cluster id, both node ids and the protocol. Connections addressed to
 // another replica are rejected.
 type Mux struct {
-	certsRef
 	options  Options
 	log      *slog.Logger
 	warnings *logs.Remote
@@ -131,7 +128,6 @@ func Open(ctx context.Context, o Options) (*Mux, error) {
 		if m.certs, err = openCerts(*o.TLS, log, o.now); err != nil {
 			return nil, err
 		}
-		m.certsRef = m.certs.Ref()
 	}
 
 	config := net.ListenConfig{KeepAliveConfig: keepAlive}

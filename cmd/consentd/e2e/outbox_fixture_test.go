@@ -24,6 +24,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/transport"
 	"github.com/google/uuid"
 )
 
@@ -345,9 +346,9 @@ func (o *outboxExample) serve(t *testing.T, fault writeFault) *client.Client {
 		callers.HashToken(formsToken), callers.HashToken(recordOnlyToken)), time.Now())
 	check(err)
 
-	api, err := server.Listen(t.Context(), o.grpc, server.ListenOptions{})
+	api, err := transport.Listen(t.Context(), o.grpc, transport.ListenOptions{})
 	check(err)
-	web, err := server.Listen(t.Context(), o.http, server.ListenOptions{})
+	web, err := transport.Listen(t.Context(), o.http, transport.ListenOptions{})
 	check(err)
 	s, err := server.New(server.Options{
 		State: node, Records: faultyRecords{node, fault}, Policies: node, Watching: node,

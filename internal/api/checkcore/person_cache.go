@@ -21,10 +21,10 @@ var ErrNotCached = fmt.Errorf("ids with surrounding whitespace or in float notat
 // which is at least as new as any earlier View. If that View's tenant differs from the one passed
 // in, the policy has changed.
 type Cache interface {
-	// Held returns a record if it is cached.
-	Held(t *policy.Tenant, subject string) (v backend.View, r rules.Record, here bool)
-	// Look is like Held, but fetches the record on a cache miss.
-	Look(
+	// Cached returns a record if it is cached.
+	Cached(t *policy.Tenant, subject string) (v backend.View, r rules.Record, here bool)
+	// Lookup is like Cached, but fetches the record on a cache miss.
+	Lookup(
 		ctx context.Context, t *policy.Tenant, subject string,
 	) (backend.View, rules.Record, error)
 }
@@ -34,14 +34,14 @@ type Batcher interface{ NewBatch() Batch }
 
 // Batch is a Cache that fetches the missing records of many checks together, which is much cheaper
 // than calling Look for each. It is only an optimization, and returns no errors: if a record is
-// still missing after Fetch, the check calls Look, or is sent to a replica. It isn't safe for
+// still missing after Fetch, the check calls Lookup, or is sent to a replica. It isn't safe for
 // concurrent use.
 type Batch interface {
 	Cache
-	// HeldEach is a faster Held for many subjects. It reports a miss if t's policy has changed.
-	HeldEach(t *policy.Tenant, subjects []string, records []rules.Record, held []bool)
+	// CachedEach is a faster Cached for many subjects. It reports a miss if t's policy has changed.
+	CachedEach(t *policy.Tenant, subjects []string, records []rules.Record, held []bool)
 	// Add queues the subjects of a check that had a cache miss. It returns false if the caller must
-	// use Look instead.
+	// use Lookup instead.
 	Add(t *policy.Tenant, subjects []string) bool
 	// Fetch requests the queued records, and waits until they arrive, ctx is done, or a fraction of
 	// the staleness bound has elapsed. Subsequent Add calls return false.
@@ -50,13 +50,13 @@ type Batch interface {
 	Reset()
 }
 
-// HeldAll is like LookAll, but never fetches. It returns false if any record isn't cached.
-func HeldAll(
+// CachedAll is like LookupAll, but never fetches. It returns false if any record isn't cached.
+func CachedAll(
 	c Cache, t *policy.Tenant, subjects []string, records []rules.Record,
 ) (first backend.View, here bool) {
 	for {
 		for i, subject := range subjects {
-			at, record, here := c.Held(t, subject)
+			at, record, here := c.Cached(t, subject)
 			switch {
 			case !here:
 				return backend.View{}, false
@@ -77,21 +77,21 @@ func HeldAll(
 	}
 }
 
-// LookAll fills records with the subjects' records (nil for unknown subjects), and returns a View
+// LookupAll fills records with the subjects' records (nil for unknown subjects), and returns a View
 // at which all of them are current. Cache misses are fetched concurrently. If the View's tenant
 // differs from t, the policy has changed and the records must be discarded. It returns the same
-// errors as Look.
-func LookAll(
+// errors as Lookup.
+func LookupAll(
 	ctx context.Context, c Cache, t *policy.Tenant, subjects []string, records []rules.Record,
 ) (backend.View, error) {
 	if len(subjects) == 1 {
-		v, r, err := c.Look(ctx, t, subjects[0])
+		v, r, err := c.Lookup(ctx, t, subjects[0])
 		records[0] = r
 		return v, err
 	}
 
 	for {
-		if v, here := HeldAll(c, t, subjects, records); here {
+		if v, here := CachedAll(c, t, subjects, records); here {
 			return v, nil
 		}
 		// Use the fetched records directly, because the cache may not retain them.
@@ -117,7 +117,7 @@ func requestAll(
 	for i, subject := range subjects {
 		reads.Go(func() {
 			f := &all[i]
-			f.view, f.record, f.err = c.Look(ctx, t, subject)
+			f.view, f.record, f.err = c.Lookup(ctx, t, subject)
 		})
 	}
 	reads.Wait()

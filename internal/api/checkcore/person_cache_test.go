@@ -24,15 +24,15 @@ type movingCache struct {
 	states [2][2]rules.Record
 }
 
-func (c *movingCache) Held(t *policy.Tenant, id string) (backend.View, rules.Record, bool) {
+func (c *movingCache) Cached(t *policy.Tenant, id string) (backend.View, rules.Record, bool) {
 	if !c.holds {
 		return backend.View{}, nil, false
 	}
-	v, r, err := c.Look(context.Background(), t, id)
+	v, r, err := c.Lookup(context.Background(), t, id)
 	return v, r, err == nil
 }
 
-func (c *movingCache) Look(
+func (c *movingCache) Lookup(
 	_ context.Context, _ *policy.Tenant, id string,
 ) (backend.View, rules.Record, error) {
 	c.mu.Lock()
@@ -44,9 +44,9 @@ func (c *movingCache) Look(
 	return c.views[state], c.states[state][id[0]-'a'], nil
 }
 
-// TestLookAllReadsOneRevision checks that LookAll returns records from a single revision. Mixing
-// one ID's old record with the other ID's new record could miss the suppression.
-func TestLookAllReadsOneRevision(t *testing.T) {
+// TestLookupAllReadsOneRevision checks that LookupAll returns records from a single revision.
+// Mixing one ID's old record with the other ID's new record could miss the suppression.
+func TestLookupAllReadsOneRevision(t *testing.T) {
 	tenant := &policy.Tenant{Name: "shop"}
 	fold := func(r rules.Record, kind event.Kind, index uint64) rules.Record {
 		r, _ = rules.Fold(r, event.Event{Kind: kind, OccurredAt: consent.Time(index)},
@@ -69,13 +69,13 @@ func TestLookAllReadsOneRevision(t *testing.T) {
 			t.Run(fmt.Sprintf("cached %t, %d reads before", holds, reads), func(t *testing.T) {
 				c := &movingCache{reads: reads, holds: holds, views: views, states: states}
 				records := make([]rules.Record, 2)
-				v, err := LookAll(t.Context(), c, tenant, []string{"a", "b"}, records)
+				v, err := LookupAll(t.Context(), c, tenant, []string{"a", "b"}, records)
 				if err != nil {
 					t.Fatal(err)
 				}
 				for i, want := range states[v.Revision.Index-1] {
 					if records[i].Index() != want.Index() {
-						t.Errorf("LookAll() records[%d].Index() = %d, want %d at revision %d",
+						t.Errorf("LookupAll() records[%d].Index() = %d, want %d at revision %d",
 							i, records[i].Index(), want.Index(), v.Revision.Index)
 					}
 				}
@@ -84,16 +84,16 @@ func TestLookAllReadsOneRevision(t *testing.T) {
 	}
 }
 
-// TestHeldAllStopsAtPolicyChange checks that HeldAll stops and returns the new view if the policy
-// that normalized the IDs is replaced during the read.
-func TestHeldAllStopsAtPolicyChange(t *testing.T) {
+// TestCachedAllStopsAtPolicyChange checks that CachedAll stops and returns the new view if the
+// policy that normalized the IDs is replaced during the read.
+func TestCachedAllStopsAtPolicyChange(t *testing.T) {
 	old, replaced := &policy.Tenant{Name: "shop"}, &policy.Tenant{Name: "shop"}
 	c := &movingCache{reads: 1, holds: true}
 	for i, tenant := range []*policy.Tenant{old, replaced} {
 		c.views[i].Head = &backend.Head{Tenants: map[string]*policy.Tenant{"shop": tenant}}
 	}
-	v, here := HeldAll(c, old, []string{"a", "b"}, make([]rules.Record, 2))
+	v, here := CachedAll(c, old, []string{"a", "b"}, make([]rules.Record, 2))
 	if !here || v.Tenants["shop"] != replaced {
-		t.Errorf("HeldAll() = %+v, %t, want the view with the new policy and true", v, here)
+		t.Errorf("CachedAll() = %+v, %t, want the view with the new policy and true", v, here)
 	}
 }

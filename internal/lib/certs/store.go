@@ -47,23 +47,6 @@ type Store struct {
 	err      error            // error from the last reload, if any
 }
 
-// Ref lets a public type share its Store within this module without exporting a method. The type
-// embeds Ref through an unexported alias, and StoreOf returns the store.
-type Ref struct{ store *Store }
-
-// Ref returns a reference to s, which may be nil.
-func (s *Store) Ref() Ref { return Ref{s} }
-
-func (r Ref) deref() *Store { return r.store }
-
-// StoreOf returns the store of a value that embeds a Ref, and otherwise nil.
-func StoreOf(owner any) *Store {
-	if ref, ok := owner.(interface{ deref() *Store }); ok {
-		return ref.deref()
-	}
-	return nil
-}
-
 // Open reads the files for the first time. Its error names the unusable file and the cause.
 func Open(o Options) (*Store, error) {
 	s := &Store{

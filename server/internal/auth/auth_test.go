@@ -20,7 +20,7 @@ import (
 	"github.com/consentd/consentd/internal/api/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/callers"
-	"github.com/consentd/consentd/server/internal/transport"
+	"github.com/consentd/consentd/server/transport"
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
@@ -144,7 +144,7 @@ func plaintextAtReplica(t *testing.T) credentials.AuthInfo {
 	secured := must[*transport.TLS](t)(transport.NewTLS(transport.TLSOptions{Replicas: unused}))
 	defer secured.Close()
 
-	_, info, err := secured.Handshake(plaintextConn{})
+	_, info, err := secured.ServerHandshake(plaintextConn{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -86,7 +86,7 @@ func orRoles(r callers.Roles) string {
 const narrowRoles = callers.CheckOnly | callers.Forms | callers.ErasePerson
 
 func (g *Gate) countRefusal(caller string, needs callers.Roles) {
-	needs &^= narrowRoles // keep the released label values, which alerts match on
+	needs &^= narrowRoles // alerts match on the labels of the broad roles
 	g.refused.WithLabelValues(caller, strings.Join(needs.Names(), "|")).Inc()
 }
 
@@ -103,7 +103,8 @@ func (g *Gate) refuse(
 	// don't log it, so that it triggers no alert. That includes an application that checks at a
 	// sidecar without a token, but not a wrong token.
 	isLegitimate := caller != nil || errors.Is(why, errNoForwardedToken)
-	if isLegitimate && len(metadata.ValueFromIncomingContext(ctx, apierrors.OptionalCallHeader)) > 0 {
+	isOptional := len(metadata.ValueFromIncomingContext(ctx, apierrors.OptionalCallHeader)) > 0
+	if isLegitimate && isOptional {
 		g.refused.WithLabelValues(name, "extra").Inc()
 		return
 	}

@@ -65,7 +65,7 @@ func (r *fakeReplica) Changes(
 	return backend.Changes{To: r.revision()}, nil
 }
 
-func (r *fakeReplica) Beyond(index uint64) (reached <-chan struct{}, leave func()) {
+func (r *fakeReplica) ChangedAfter(index uint64) (reached <-chan struct{}, leave func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -79,6 +79,8 @@ func (r *fakeReplica) Beyond(index uint64) (reached <-chan struct{}, leave func(
 }
 
 func (*fakeReplica) ClusterBound() time.Duration { return testBound }
+func (*fakeReplica) LostWrites() error           { return nil }
+func (*fakeReplica) Migrating() error            { return nil }
 
 func (r *fakeReplica) View(context.Context, consent.Consistency) (backend.View, error) {
 	head := &backend.Head{Revision: r.revision()}

@@ -15,7 +15,6 @@ import (
 	"github.com/consentd/consentd/internal/rules/version"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/fanout"
-	"github.com/consentd/consentd/server/internal/readview"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
@@ -200,7 +199,7 @@ func (r *reader) catchUp() error {
 // waitForWork blocks until changes are due or a ping arrives, and returns an error if the stream
 // ends first. It releases r.mu while waiting, so that sendRecords can proceed.
 func (r *reader) waitForWork() (p ping, isPing bool, err error) {
-	due, cancel := r.follower.Beyond(r.position.Index)
+	due, cancel := r.follower.ChangedAfter(r.position.Index)
 	r.mu.Unlock()
 
 	select {
@@ -320,13 +319,13 @@ func (r *reader) setAge(pong *consentv1.WatchPong, view *backend.View, age time.
 	// If the cluster has lost acknowledged writes, leave pong.Age unset, and send the age along
 	// with the error. Older near caches ignore that field, so they don't treat the pong as proof of
 	// freshness.
-	if loss := readview.LostWrites(r.service.state); loss != nil {
+	if loss := r.service.state.LostWrites(); loss != nil {
 		pong.LostWrites = &consentv1.WatchLostWrites{Error: loss.Error(), Age: durationpb.New(age)}
 		return
 	}
 
 	// Likewise leave pong.Age unset while checks are suspended for a migration after an upgrade.
-	if cause := readview.Migrating(r.service.state); cause != nil {
+	if cause := r.service.state.Migrating(); cause != nil {
 		pong.Migration = &consentv1.WatchMigration{Error: cause.Error(), Age: durationpb.New(age)}
 		return
 	}

@@ -1,5 +1,5 @@
 // Package convert validates request fields, and converts between API messages and the types of
-// package consent. Downstream code sees only valid events and normalized ids.
+// the rules. Downstream code sees only valid events and normalized ids.
 //
 // An error names the invalid field. It never quotes an id or an invalid name, because a name may be
 // a person's id in the wrong field.

@@ -50,12 +50,12 @@ func wantViolation(t *testing.T, err error, field string) {
 	}
 }
 
-// TestEnumsMatchContract checks that the enums in package consent and in the API have the same
+// TestEnumsMatchContract checks that the enums in the rules and in the API have the same
 // numbers and names, because the conversions between them are plain casts.
 func TestEnumsMatchContract(t *testing.T) {
 	tests := []struct {
 		enum protoreflect.Enum
-		// law returns the uppercase name in package consent, or "" for an unknown number.
+		// law returns the uppercase name in the rules, or "" for an unknown number.
 		law func(number int) string
 	}{
 		{consentv1.Reason(0),
@@ -150,7 +150,7 @@ func bit(o consent.Obligations) int {
 	return -1
 }
 
-// TestMethodsMatchContract checks that package consent accepts exactly the values of the API's
+// TestMethodsMatchContract checks that package event accepts exactly the values of the API's
 // Method enum.
 func TestMethodsMatchContract(t *testing.T) {
 	for n := range 256 {

@@ -23,7 +23,7 @@ import (
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/listlimit"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/transport"
+	"github.com/consentd/consentd/server/transport"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 )

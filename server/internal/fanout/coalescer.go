@@ -70,7 +70,7 @@ func (c *coalescer) run(ctx context.Context) {
 	var intervalEnd <-chan time.Time // nil once the interval has passed
 
 	for ctx.Err() == nil {
-		more, leave := c.group.log.Beyond(c.position.Index)
+		more, leave := c.group.log.ChangedAfter(c.position.Index)
 		select {
 		case <-more:
 			if !c.readLog() {

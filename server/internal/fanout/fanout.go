@@ -50,7 +50,7 @@ type Log interface {
 	Changes(
 		after consent.Revision, most int, space []backend.ChangedSubject,
 	) (backend.Changes, error)
-	Beyond(index uint64) (reached <-chan struct{}, leave func())
+	ChangedAfter(index uint64) (reached <-chan struct{}, leave func())
 	ClusterBound() time.Duration
 }
 
@@ -114,12 +114,12 @@ func (f *Follower) Leave() {
 	}
 }
 
-// Beyond returns a channel that is closed when the follower should read the changes after index.
-// Wakeups may be spurious. A caller that stops waiting must call cancel.
-func (f *Follower) Beyond(index uint64) (due <-chan struct{}, cancel func()) {
+// ChangedAfter returns a channel that is closed when the follower should read the changes after
+// index. Wakeups may be spurious. A caller that stops waiting must call cancel.
+func (f *Follower) ChangedAfter(index uint64) (due <-chan struct{}, cancel func()) {
 	c := f.group.coalescer.Load()
 	if c == nil {
-		return f.group.log.Beyond(index)
+		return f.group.log.ChangedAfter(index)
 	}
 	return c.beyond(index), func() {}
 }

@@ -42,7 +42,7 @@ func (l *fakeLog) write(subjects int) {
 	l.update(func() { l.entries = append(l.entries, subjects) })
 }
 
-func (l *fakeLog) Beyond(index uint64) (reached <-chan struct{}, leave func()) {
+func (l *fakeLog) ChangedAfter(index uint64) (reached <-chan struct{}, leave func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
@@ -107,7 +107,7 @@ func (f *fleet) resize(followers int) {
 
 // beyond returns the first follower's notification channel for entries after index.
 func (f *fleet) beyond(index uint64) <-chan struct{} {
-	due, _ := f.followers[0].Beyond(index)
+	due, _ := f.followers[0].ChangedAfter(index)
 	return due
 }
 

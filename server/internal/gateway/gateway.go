@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/server/internal/intake"
-	"github.com/consentd/consentd/server/internal/transport"
+	"github.com/consentd/consentd/server/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/stats"

@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/transport"
+	"github.com/consentd/consentd/server/transport"
 )
 
 // fixedHealth is a Services stub that only reports its health.

@@ -11,7 +11,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/openapi"
-	"github.com/consentd/consentd/server/internal/transport"
+	"github.com/consentd/consentd/server/transport"
 	"google.golang.org/genproto/googleapis/api/annotations"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"

@@ -31,11 +31,11 @@ func (s *fakeState) View(_ context.Context, c consent.Consistency) (backend.View
 	return backend.View{Head: &backend.Head{Revision: s.revision}}, nil
 }
 
-func (s *fakeState) ClusterBound() time.Duration { return s.bound }
+func (s *fakeState) EverywhereWithin() time.Duration { return s.bound }
 
 func newWaiter(isSidecar bool) (*Waiter, *fakeState) {
 	state := &fakeState{revision: consent.Revision{Epoch: 1, Index: 5}, bound: bound}
-	loader := readview.NewLoader(readview.Options{State: state, Now: time.Now})
+	loader := readview.NewLoader(readview.Options{State: state, Bounds: state, Now: time.Now})
 	return NewWaiter(Options{State: state, Views: loader, IsSidecar: isSidecar}), state
 }
 

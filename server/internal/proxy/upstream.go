@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/propagation"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/transport"
+	"github.com/consentd/consentd/server/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"

@@ -26,19 +26,22 @@ type State interface {
 	View(ctx context.Context, c consent.Consistency) (backend.View, error)
 }
 
+// Bounds reports the time within which a write takes effect everywhere. See server.Records.
+type Bounds interface {
+	EverywhereWithin() time.Duration
+}
+
 // Options configure a Loader. State and Now are required.
 type Options struct {
-	State State
-	// Bounds reports the cluster's staleness bound, if it has a method EverywhereWithin or
-	// ClusterBound. Default: State.
-	Bounds any
+	State  State
+	Bounds Bounds
 	Now    func() time.Time
 }
 
 // Loader loads the views for calls. It is safe for concurrent use.
 type Loader struct {
 	state  State
-	bounds any
+	bounds Bounds
 	now    func() time.Time
 
 	lastToken atomic.Pointer[revisionToken]
@@ -46,9 +49,6 @@ type Loader struct {
 
 // NewLoader returns a Loader for o.State.
 func NewLoader(o Options) *Loader {
-	if o.Bounds == nil {
-		o.Bounds = o.State
-	}
 	return &Loader{state: o.State, bounds: o.Bounds, now: o.Now}
 }
 
@@ -170,13 +170,20 @@ func (l *Loader) ViewSoon(
 // if it isn't known yet. This is the cluster's bound, except that the previous value still applies
 // for a while after the bound is lowered. Sidecars learn it from the replicas.
 func (l *Loader) EverywhereWithin() time.Duration {
-	if changing, ok := l.bounds.(interface{ EverywhereWithin() time.Duration }); ok {
-		return changing.EverywhereWithin()
+	if l.bounds == nil {
+		return 0
 	}
-	if fixed, ok := l.bounds.(interface{ ClusterBound() time.Duration }); ok {
-		return fixed.ClusterBound()
+	return l.bounds.EverywhereWithin()
+}
+
+// DespiteLoss restores a view's staleness bound, which is zero while checks are suspended after
+// lost writes. Use it only for reads that make no decision, such as the records and histories that
+// operators need to find the missing writes.
+func (l *Loader) DespiteLoss(view backend.View) backend.View {
+	if view.Bound == 0 {
+		view.Bound = l.EverywhereWithin()
 	}
-	return 0
+	return view
 }
 
 // ClusterTime returns the local time, clamped to the range of the cluster's clocks. It is used to

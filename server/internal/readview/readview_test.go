@@ -22,7 +22,7 @@ func (s *fakeState) View(_ context.Context, c consent.Consistency) (backend.View
 	return s.view, nil
 }
 
-func (*fakeState) ClusterBound() time.Duration { return time.Minute }
+func (*fakeState) EverywhereWithin() time.Duration { return time.Minute }
 
 // newLoader returns a loader for a fresh state at index 5 of epoch 1, with the tenant shop.
 func newLoader() (*Loader, *fakeState) {
@@ -31,7 +31,8 @@ func newLoader() (*Loader, *fakeState) {
 		Head:      headAt(1, 5, &policy.Tenant{Name: "shop"}),
 		FreshAsOf: now, Bound: time.Second,
 	}}
-	return NewLoader(Options{State: state, Now: func() time.Time { return now }}), state
+	clock := func() time.Time { return now }
+	return NewLoader(Options{State: state, Bounds: state, Now: clock}), state
 }
 
 func headAt(epoch, index uint64, t *policy.Tenant) *backend.Head {

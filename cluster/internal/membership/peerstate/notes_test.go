@@ -47,7 +47,8 @@ func TestMemberNotes(t *testing.T) {
 		t.Errorf("Open() without a file: reported = %v, stopped = %v, want both empty",
 			notes.reported, notes.stopped)
 	}
-	for id, number := range map[string]string{"n1": "v0.2.0", "n-2": `devel "x" (a b)`, "stopped": ""} {
+	numbers := map[string]string{"n1": "v0.2.0", "n-2": `devel "x" (a b)`, "stopped": ""}
+	for id, number := range numbers {
 		notes.Record(raftconf.Peer{ID: id, Address: id + ":7435"}, &peerv1.ReportResponse{
 			Rules: uint32(version.SecondRules), Version: number,
 		})

@@ -22,6 +22,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/transport"
 	"github.com/google/uuid"
 )
 
@@ -81,7 +82,7 @@ func newServer(tb testing.TB, known *callers.File) string {
 		tb.Fatal(err)
 	}
 	address := "unix://" + testnet.SocketPath(tb)
-	listener, err := server.Listen(tb.Context(), address, server.ListenOptions{})
+	listener, err := transport.Listen(tb.Context(), address, transport.ListenOptions{})
 	if err != nil {
 		tb.Fatal(err)
 	}

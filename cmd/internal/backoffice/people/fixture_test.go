@@ -18,6 +18,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
+	"github.com/consentd/consentd/server/transport"
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
@@ -76,7 +77,7 @@ func (f *fixture) serve(tb testing.TB, address string) *client.Client {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	listener, err := server.Listen(tb.Context(), address, server.ListenOptions{})
+	listener, err := transport.Listen(tb.Context(), address, transport.ListenOptions{})
 	if err != nil {
 		tb.Fatal(err)
 	}

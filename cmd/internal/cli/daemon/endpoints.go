@@ -25,6 +25,8 @@ import (
 	"github.com/consentd/consentd/internal/lib/certs"
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/callers"
+	"github.com/consentd/consentd/server/ops"
+	"github.com/consentd/consentd/server/transport"
 )
 
 // AllowNetworkFlag allows listen addresses that other machines can reach.
@@ -204,10 +206,10 @@ func (f *Endpoints) Listen(ctx context.Context) (err error) {
 
 // listenOn listens on the address given by a flag.
 func (f *Endpoints) listenOn(ctx context.Context, flag, addr string) (net.Listener, error) {
-	listener, err := server.Listen(
-		ctx, addr, server.ListenOptions{AllowNonLoopback: f.config.mayListenOnNetwork()},
+	listener, err := transport.Listen(
+		ctx, addr, transport.ListenOptions{AllowNonLoopback: f.config.mayListenOnNetwork()},
 	)
-	switch isNetwork := errors.Is(err, server.ErrNotLoopback); {
+	switch isNetwork := errors.Is(err, transport.ErrNotLoopback); {
 	case isNetwork && f.config.Callers != "":
 		return nil, cli.UsageErrorf("other machines can reach %s, and tokens would be sent in "+
 			"clear text.\nSet --tls-cert and --tls-key, or listen on 127.0.0.1, [::1] or a unix "+
@@ -247,7 +249,7 @@ func (f *Endpoints) Close() {
 func (f *Endpoints) ServeOps(
 	ready func() error, middleware ...func(http.Handler) http.Handler,
 ) *http.Server {
-	o := server.OpsOptions{
+	o := ops.Options{
 		Gatherer:  f.Metrics,
 		Ready:     ready,
 		Profiling: f.config.pprof,
@@ -259,7 +261,7 @@ func (f *Endpoints) ServeOps(
 		o.Callers, listener = f.Security.Callers, f.Security.TLS.Listener(listener)
 	}
 
-	handler := server.OpsHandler(o)
+	handler := ops.NewHandler(o)
 	for _, wrap := range middleware {
 		handler = wrap(handler)
 	}
@@ -367,13 +369,20 @@ func isOnNetwork(l net.Listener) bool {
 // Security holds the authentication and TLS state. Unused fields are nil.
 type Security struct {
 	Callers  *callers.File
-	TLS      *server.TLS
+	TLS      *transport.TLS
 	Upstream *certs.Store // the client certificate that a sidecar presents to replicas
+}
+
+// PeerTLS provides the certificates with which replicas authenticate each other, and their store
+// for the metrics.
+type PeerTLS interface {
+	transport.PeerTLS
+	Certs() *certs.Store
 }
 
 // Secure loads the callers file and the TLS certificates. peers authenticates other replicas, and
 // may be nil.
-func (f *Endpoints) Secure(peers server.PeerTLS) (err error) {
+func (f *Endpoints) Secure(peers PeerTLS) (err error) {
 	config, now := f.config, time.Now
 	if config.Callers != "" {
 		if f.Security.Callers, err = callers.Open(
@@ -383,7 +392,7 @@ func (f *Endpoints) Secure(peers server.PeerTLS) (err error) {
 		}
 	}
 	if config.Cert != "" || config.Callers != "" && peers != nil {
-		if f.Security.TLS, err = server.NewTLS(server.TLSOptions{
+		if f.Security.TLS, err = transport.NewTLS(transport.TLSOptions{
 			Cert:     config.Cert,
 			Key:      config.key,
 			ClientCA: config.clientCA,

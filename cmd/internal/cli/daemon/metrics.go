@@ -8,7 +8,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/consentd/consentd/internal/lib/certs"
-	"github.com/consentd/consentd/server"
 )
 
 // Metric is a metric and its value at scrape time. Names that end in _total are counters.
@@ -173,10 +172,13 @@ func (s Security) Metrics() []Metric {
 
 // lifetimeMetrics returns the total lifetime of each certificate, so that alerts can tell a
 // short-lived certificate from an overdue renewal. peers may be nil.
-func (s Security) lifetimeMetrics(peers server.PeerTLS) []Metric {
-	var own *certs.Store
+func (s Security) lifetimeMetrics(peers PeerTLS) []Metric {
+	var own, peer *certs.Store
 	if s.TLS != nil {
-		own = certs.StoreOf(s.TLS)
+		own = s.TLS.Certs()
+	}
+	if peers != nil {
+		peer = peers.Certs()
 	}
 
 	lifetime := func(prefix string, store *certs.Store) Metric {
@@ -192,7 +194,7 @@ func (s Security) lifetimeMetrics(peers server.PeerTLS) []Metric {
 	}
 	return []Metric{
 		lifetime("tls", own),
-		lifetime("peer", certs.StoreOf(peers)),
+		lifetime("peer", peer),
 		lifetime("upstream", s.Upstream),
 	}
 }

@@ -14,7 +14,9 @@ import (
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/server"
+	"github.com/consentd/consentd/cmd/internal/cli/daemon"
+	"github.com/consentd/consentd/server/peerrpc"
+	"github.com/consentd/consentd/server/transport"
 )
 
 // plaintextPeersFlag allows connections to other machines without TLS.
@@ -158,8 +160,8 @@ const peersStopTimeout = 5 * time.Second
 // peering holds the connections to and from other replicas. It is nil for a standalone replica.
 type peering struct {
 	mux    *cluster.PeerMux
-	peers  *server.Peers
-	server *server.PeerServer // nil until serve is called
+	peers  *peerrpc.Client
+	server *peerrpc.Server // nil until serve is called
 }
 
 // openPeering opens the peer listener. Incoming calls block until serve is called. apiTLS means
@@ -190,16 +192,15 @@ func openPeering(
 		return nil, err
 	}
 	n := &peering{mux: mux}
-	n.peers = server.NewPeersWith(server.PeersOptions{
-		Dial:       mux.DialPeer,
-		TLS:        n.certificates(),
-		RequireTLS: apiTLS,
+	n.peers = peerrpc.NewClient(peerrpc.ClientOptions{
+		Dial:      mux.DialPeer,
+		Discovery: transport.ReplicaDialer{TLS: n.certificates(), RequireTLS: apiTLS},
 	})
 	return n, nil
 }
 
 // certificates returns the mTLS configuration for peers, or nil without TLS.
-func (n *peering) certificates() server.PeerTLS {
+func (n *peering) certificates() daemon.PeerTLS {
 	if n == nil || n.mux.ServerTLS() == nil {
 		return nil
 	}
@@ -213,8 +214,8 @@ func (n *peering) serve(
 	if n == nil {
 		return nil
 	}
-	if n.server, err = server.NewPeerServer(
-		server.PeerServerOptions{Backend: node, Logger: log, Registerer: metrics},
+	if n.server, err = peerrpc.NewServer(
+		peerrpc.ServerOptions{Backend: node, Logger: log, Registerer: metrics},
 	); err != nil {
 		return err
 	}

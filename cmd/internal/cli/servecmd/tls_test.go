@@ -26,7 +26,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/server"
+	"github.com/consentd/consentd/server/peerrpc"
 )
 
 // testToken is the token of the only caller in callersFile.
@@ -168,7 +168,7 @@ func TestClusterWithTLSAndCallers(t *testing.T) {
 		}
 	}
 	// Act as a client that can reach the API but has no peer certificate.
-	stranger := server.NewPeers(nil)
+	stranger := peerrpc.NewClient(peerrpc.ClientOptions{})
 	defer stranger.Close()
 	if _, err := stranger.Introduce(t.Context(), fourth.Addr); err == nil ||
 		!strings.Contains(err.Error(), "only replicas may call this") {

@@ -15,7 +15,7 @@ import (
 	"github.com/consentd/consentd/internal/api/writetrace"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/transport"
+	"github.com/consentd/consentd/server/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
@@ -48,7 +48,8 @@ const (
 	peerPingTimeout = 2 * time.Second
 )
 
-// Peer is another replica. The type is identical to server.Peer and cluster.Peer.
+// Peer is another replica. The type is identical to cluster.Peer, so that this package needn't
+// import package cluster.
 type Peer = struct {
 	ID      string
 	Address string // address of the peer port

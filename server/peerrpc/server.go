@@ -27,7 +27,7 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/consentd/consentd/server/internal/tasks"
 	"github.com/consentd/consentd/server/internal/telemetry"
-	"github.com/consentd/consentd/server/internal/transport"
+	"github.com/consentd/consentd/server/transport"
 	"github.com/grpc-ecosystem/go-grpc-middleware/v2/interceptors"
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
@@ -43,12 +43,18 @@ const maxPeerCalls = 8192
 // API errors.
 const peerMetricsPrefix = "consentd_peers_"
 
-// Backend answers the calls of other replicas. server.PeerBackend describes the methods.
+// Backend handles RPCs from other replicas, which the transport has already authenticated.
 type Backend interface {
+	// Term returns the current Raft term, read from the stable store.
 	Term(ctx context.Context) (uint64, error)
+	// ReadIndex returns the ReadIndex on the leader: an index that includes every write
+	// acknowledged before the call.
 	ReadIndex(ctx context.Context) (uint64, error)
+	// Propose submits commands on the leader and returns their outcomes.
 	Propose(ctx context.Context, commands [][]byte) (outcomes [][]byte, err error)
+	// Report returns this replica's term, log position and readiness.
 	Report(ctx context.Context) (*peerv1.ReportResponse, error)
+	// ChangeMembership applies a membership change on the leader.
 	ChangeMembership(ctx context.Context, change *peerv1.ChangeMembershipRequest) error
 }
 

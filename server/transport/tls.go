@@ -36,18 +36,26 @@ var cipherSuites = []uint16{
 	tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 }
 
-// TLSOptions configure NewTLS. server.TLSOptions describes the fields.
+// TLSOptions configure NewTLS. All files are PEM.
 type TLSOptions struct {
+	// Cert and Key are the server's certificate and private key. Without them, only replicas can
+	// connect over TLS.
 	Cert, Key string
-	ClientCA  string
-	Replicas  PeerTLS
-	Logger    *slog.Logger
-	Now       func() time.Time
+	// ClientCA is the CA bundle for verifying client certificates. If empty, none are requested.
+	ClientCA string
+	// Replicas authenticates other replicas when they connect to the API address for cluster
+	// discovery. If nil, they aren't authenticated on that address.
+	Replicas PeerTLS
+	Logger   *slog.Logger     // nil disables logging
+	Now      func() time.Time // clock for certificate validation. Default: time.Now
 }
 
-// TLS implements server-side TLS and reloads its certificate files when they change. Since
-// crypto/tls verifies certificates only during the handshake, it also tracks open connections and
-// closes those whose client certificate is no longer valid.
+// TLS secures the connections of a server with TLS 1.3, or with TLS 1.2 for callers that lack it,
+// such as nginx 1.22. Callers on this machine may also connect in plaintext. TLS implements
+// credentials.TransportCredentials, and reloads its files when they change.
+//
+// Since crypto/tls verifies certificates only during the handshake, TLS also tracks open
+// connections, and closes those whose client certificate has expired or whose CA was removed.
 type TLS struct {
 	certs    *certs.Store // nil if no server certificate is configured
 	replicas PeerTLS
@@ -155,8 +163,8 @@ func (t *TLS) Err() error {
 // Certs returns the store of the server's certificate, or nil if there is none.
 func (t *TLS) Certs() *certs.Store { return t.certs }
 
-// Handshake secures a new gRPC connection. Its AuthInfo is a *ConnInfo.
-func (t *TLS) Handshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+// ServerHandshake secures a new gRPC connection. Its AuthInfo is a *ConnInfo.
+func (t *TLS) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn := &tlsConn{Conn: raw, tls: t}
 	info := &ConnInfo{authenticatesReplicas: t.replicas != nil}
 
@@ -193,6 +201,26 @@ func (t *TLS) Handshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	}
 	return secured, info, nil
 }
+
+// ClientHandshake implements credentials.TransportCredentials. It returns an error, because a TLS
+// is for servers.
+func (*TLS) ClientHandshake(
+	context.Context, string, net.Conn,
+) (net.Conn, credentials.AuthInfo, error) {
+	return nil, nil, errors.New("server: TLS is for servers only: use credentials.NewTLS for " +
+		"clients")
+}
+
+// Info implements credentials.TransportCredentials.
+func (*TLS) Info() credentials.ProtocolInfo {
+	return credentials.ProtocolInfo{SecurityProtocol: "tls"}
+}
+
+// Clone implements credentials.TransportCredentials.
+func (t *TLS) Clone() credentials.TransportCredentials { return t }
+
+// OverrideServerName implements credentials.TransportCredentials. It does nothing.
+func (*TLS) OverrideServerName(string) error { return nil }
 
 // warnOfHandshake logs a failed TLS handshake.
 func (t *TLS) warnOfHandshake(remote net.Addr, err error) {

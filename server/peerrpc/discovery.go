@@ -12,7 +12,7 @@ import (
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/consentd/consentd/server/internal/transport"
+	"github.com/consentd/consentd/server/transport"
 )
 
 // maxKeyCheck is the size limit of the key_check field, in bytes.

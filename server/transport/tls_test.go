@@ -35,16 +35,6 @@ type tlsRig struct {
 	near, far    string // addresses for local and remote clients
 }
 
-// serverCredentials adapts TLS to gRPC credentials. The server only needs ServerHandshake.
-type serverCredentials struct {
-	credentials.TransportCredentials
-	tls *TLS
-}
-
-func (c serverCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	return c.tls.Handshake(raw)
-}
-
 // farListener makes accepted connections appear to come from a remote host.
 type farListener struct{ net.Listener }
 
@@ -71,7 +61,7 @@ func newTLSRig(t *testing.T) *tlsRig {
 		Now: func() time.Time { return time.Now().Add(time.Duration(r.clock.Load())) },
 	}))
 	t.Cleanup(r.Close)
-	server := grpc.NewServer(grpc.Creds(serverCredentials{tls: r.TLS}), grpc.UnaryInterceptor(func(
+	server := grpc.NewServer(grpc.Creds(r.TLS), grpc.UnaryInterceptor(func(
 		ctx context.Context, request any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
 	) (any, error) {
 		info, _ := ConnInfoOf(ctx)

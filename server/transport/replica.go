@@ -27,9 +27,12 @@ var (
 		"--peer-tls-cert, --peer-tls-key and --peer-tls-ca on all replicas")
 )
 
-// PeerTLS provides a replica's peer certificates. See server.PeerTLS.
+// PeerTLS provides the certificates with which replicas authenticate each other. cluster.PeerMux
+// implements it.
 type PeerTLS interface {
+	// ServerTLS returns the server-side configuration for a new connection.
 	ServerTLS() *tls.Config
+	// ClientTLS returns the configuration for the client's side.
 	ClientTLS() *tls.Config
 }
 

@@ -3,7 +3,6 @@ package server
 import (
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"testing"
 
@@ -12,27 +11,21 @@ import (
 	"github.com/consentd/consentd/internal/test/testca"
 	"github.com/consentd/consentd/internal/test/testnet"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
+	"github.com/consentd/consentd/server/peerrpc"
+	"github.com/consentd/consentd/server/transport"
 )
-
-var _ cluster.Peers = (*Peers)(nil)
-
-func TestPeerServerNeedsABackend(t *testing.T) {
-	if _, err := NewPeerServer(PeerServerOptions{}); err == nil {
-		t.Error("NewPeerServer() without a backend succeeded, want an error")
-	}
-}
 
 // TestDiscoveryRoundTrip calls the discovery RPCs over TCP and over a unix socket.
 func TestDiscoveryRoundTrip(t *testing.T) {
 	r := newRig(t)
-	tcp := must[net.Listener](t)(Listen(background(t), "127.0.0.1:0", ListenOptions{}))
+	tcp := mustListen(t, "127.0.0.1:0")
 	socket := "unix://" + testnet.SocketPath(t)
-	unix := must[net.Listener](t)(Listen(background(t), socket, ListenOptions{}))
+	unix := mustListen(t, socket)
 	addresses := []string{tcp.Addr().String(), socket}
 	served := make(chan error, 1)
 	server := must[*Server](t)(New(Options{State: r.memory, Discovery: r.replica}))
 	go func() { served <- server.Serve(tcp, unix) }()
-	peers := NewPeers(nil)
+	peers := peerrpc.NewClient(peerrpc.ClientOptions{})
 	for _, address := range addresses {
 		if reply := must[*peerv1.IntroduceResponse](t)(peers.Introduce(
 			background(t), address,
@@ -87,7 +80,7 @@ func TestDiscoveryIsAnsweredBeforeReady(t *testing.T) {
 }
 
 // peerTLS returns the certificates of a replica.
-func peerTLS(t *testing.T, ca *testca.CA, id string) PeerTLS {
+func peerTLS(t *testing.T, ca *testca.CA, id string) transport.PeerTLS {
 	t.Helper()
 	mux := must[*cluster.PeerMux](t)(cluster.OpenPeerMux(t.Context(), cluster.PeerMuxOptions{
 		Listen: "127.0.0.1:0", TLS: (*cluster.TLSFiles)(ca.Issue(t, id)),
@@ -102,32 +95,38 @@ func TestDiscoveryAuthentication(t *testing.T) {
 	api := testca.New(t).Issue(t, "api")
 	tests := []struct {
 		name   string
-		server *TLSOptions // nil: no TLS
+		server *transport.TLSOptions // nil: no TLS
 		far    bool
-		client PeersOptions
+		client transport.ReplicaDialer
 		want   string // error substring; empty if the call succeeds
 	}{
 		{name: "mutual TLS", far: true,
-			server: &TLSOptions{Cert: api.Cert, Key: api.Key, Replicas: peerTLS(t, ca, "b")},
-			client: PeersOptions{TLS: peerTLS(t, ca, "a"), RequireTLS: true}},
+			server: &transport.TLSOptions{
+				Cert: api.Cert, Key: api.Key, Replicas: peerTLS(t, ca, "b"),
+			},
+			client: transport.ReplicaDialer{TLS: peerTLS(t, ca, "a"), RequireTLS: true}},
 		{name: "a server for replicas alone", far: true,
-			server: &TLSOptions{Replicas: peerTLS(t, ca, "b")},
-			client: PeersOptions{TLS: peerTLS(t, ca, "a"), RequireTLS: true}},
+			server: &transport.TLSOptions{Replicas: peerTLS(t, ca, "b")},
+			client: transport.ReplicaDialer{TLS: peerTLS(t, ca, "a"), RequireTLS: true}},
 		{name: "a foreign caller", far: true,
-			server: &TLSOptions{Replicas: peerTLS(t, ca, "b")},
-			client: PeersOptions{TLS: peerTLS(t, foreign, "a")}, want: "unknown authority"},
+			server: &transport.TLSOptions{Replicas: peerTLS(t, ca, "b")},
+			client: transport.ReplicaDialer{TLS: peerTLS(t, foreign, "a")},
+			want:   "unknown authority"},
 		{name: "an unproven caller of this machine",
-			server: &TLSOptions{Replicas: peerTLS(t, ca, "b")}, want: "only replicas may call"},
+			server: &transport.TLSOptions{Replicas: peerTLS(t, ca, "b")},
+			want:   "only replicas may call"},
 		{name: "an unproven caller of another", far: true,
-			server: &TLSOptions{Replicas: peerTLS(t, ca, "b")}, want: "or it requires TLS"},
+			server: &transport.TLSOptions{Replicas: peerTLS(t, ca, "b")},
+			want:   "or it requires TLS"},
 		{name: "no certificates on this machine",
-			server: &TLSOptions{Cert: api.Cert, Key: api.Key}},
+			server: &transport.TLSOptions{Cert: api.Cert, Key: api.Key}},
 		{name: "certificates of the caller alone",
-			server: &TLSOptions{Cert: api.Cert, Key: api.Key},
-			client: PeersOptions{TLS: peerTLS(t, ca, "a")}, want: "accept peer certificates"},
-		{name: "a server without TLS", client: PeersOptions{TLS: peerTLS(t, ca, "a")}},
+			server: &transport.TLSOptions{Cert: api.Cert, Key: api.Key},
+			client: transport.ReplicaDialer{TLS: peerTLS(t, ca, "a")},
+			want:   "accept peer certificates"},
+		{name: "a server without TLS", client: transport.ReplicaDialer{TLS: peerTLS(t, ca, "a")}},
 		{name: "a server without TLS, which is required",
-			client: PeersOptions{TLS: peerTLS(t, ca, "a"), RequireTLS: true},
+			client: transport.ReplicaDialer{TLS: peerTLS(t, ca, "a"), RequireTLS: true},
 			want:   "doesn't use TLS"},
 	}
 	for _, tt := range tests {
@@ -136,18 +135,18 @@ func TestDiscoveryAuthentication(t *testing.T) {
 			o := Options{State: r.memory, Discovery: r.replica}
 			withCallers(t)(&o)
 			if tt.server != nil {
-				secured := must[*TLS](t)(NewTLS(*tt.server))
+				secured := must[*transport.TLS](t)(transport.NewTLS(*tt.server))
 				defer secured.Close()
 				o.TransportCredentials = secured
 			}
 			server, served := must[*Server](t)(New(o)), make(chan error, 1)
-			listener := must[net.Listener](t)(Listen(t.Context(), "127.0.0.1:0", ListenOptions{}))
+			listener := mustListen(t, "127.0.0.1:0")
 			address := listener.Addr().String()
 			if tt.far {
 				listener = farListener{listener}
 			}
 			go func() { served <- server.Serve(listener) }()
-			peers := NewPeersWith(tt.client)
+			peers := peerrpc.NewClient(peerrpc.ClientOptions{Discovery: tt.client})
 			reply, err := peers.Introduce(background(t), address)
 			switch {
 			case tt.want == "" && (err != nil || reply.GetNodeId() != "b"):
