@@ -151,8 +151,7 @@ func everyCall(
 				return err
 			}
 			start := &consentv1.WatchStart{Tenants: []string{tenant}}
-			return exchange(stream.Send, stream.Recv, stream.CloseSend,
-				&consentv1.WatchRequest{Message: &consentv1.WatchRequest_Start{Start: start}})
+			return exchange(stream.Send, stream.Recv, stream.CloseSend, startMessage(start))
 		},
 		"Fill": func(ctx context.Context) error {
 			at := consent.Revision{Epoch: memoryEpoch}
@@ -161,7 +160,7 @@ func everyCall(
 			}
 			_, err := r.watch.Fill(ctx, &consentv1.FillRequest{
 				Tenant: tenant, Subject: strings.ToLower(strings.TrimSpace(subject)),
-				Epoch: at.Epoch, Position: at.Index,
+				Epoch: at.Epoch, Position: at.Index, Rules: newestRules,
 			})
 			return err
 		},
@@ -550,7 +549,7 @@ func TestRequireTenantOfNearCaches(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	start := &consentv1.WatchRequest_Start{Start: &consentv1.WatchStart{}}
+	start := &consentv1.WatchRequest_Start{Start: &consentv1.WatchStart{Rules: newestRules}}
 	if err := stream.Send(&consentv1.WatchRequest{Message: start}); err != nil {
 		t.Fatal(err)
 	}

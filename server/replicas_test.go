@@ -512,6 +512,7 @@ func changesAgree(t *testing.T, replicas []*replica) {
 		filled := must[*consentv1.FillResponse](t)(leader.watch.Fill(
 			background(t), &consentv1.FillRequest{
 				Subject: subject, Epoch: readers[0].epoch, Position: readers[0].position,
+				Rules: newestRules,
 			}))
 		bucket[subject] = filled.GetBucket()
 	}

@@ -102,9 +102,7 @@ func watchResumesAcrossPurge(t *testing.T, r *replica) {
 	start := &consentv1.WatchStart{
 		Epoch: position.Revision.Epoch, Position: position.Revision.Index,
 	}
-	err := stream.Send(&consentv1.WatchRequest{
-		Message: &consentv1.WatchRequest_Start{Start: start},
-	})
+	err := stream.Send(startMessage(start))
 	if err != nil {
 		t.Fatal(err)
 	}

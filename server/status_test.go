@@ -29,6 +29,7 @@ func TestStatusMarksOtherCluster(t *testing.T) {
 		{"internal error", mark(errors.New("unexpected")), nil, false},
 	} {
 		mapper := statusMapper{
+			state: fixedState{},
 			ready: func() error { return test.ready },
 			log:   slog.New(slog.DiscardHandler),
 		}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/rules/version"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -21,7 +20,7 @@ func (r *rig) watchMany(t *testing.T) []*watchClient {
 	t.Helper()
 	streams := make([]*watchClient, manyStreams)
 	for i := range streams {
-		streams[i] = r.watchFrom(t, &consentv1.WatchStart{Rules: uint32(version.NewestRules)})
+		streams[i] = r.watchFrom(t, &consentv1.WatchStart{})
 		streams[i].reset(t, consentv1.WatchResetReason_WATCH_RESET_REASON_START)
 		streams[i].caughtUp(t)
 	}
@@ -172,6 +171,7 @@ func TestRecordsFollowTheirChanges(t *testing.T) {
 
 		request := &consentv1.FillRequest{
 			Tenant: defaultTenant, Subject: "anna", Epoch: r.memory.epoch, Position: 2,
+			Rules: newestRules,
 		}
 		w.send(t, &consentv1.WatchRequest{Message: &consentv1.WatchRequest_Fills{
 			Fills: &consentv1.WatchFills{Requests: []*consentv1.FillRequest{request}},

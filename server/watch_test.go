@@ -10,7 +10,6 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/clocktest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
@@ -174,7 +173,7 @@ func TestPolicyIsNeverNewerThanTheRecords(t *testing.T) {
 		})
 		return err
 	})
-	w := r.watchFrom(t, &consentv1.WatchStart{Rules: uint32(version.NewestRules)})
+	w := r.watchFrom(t, &consentv1.WatchStart{})
 	told := w.reset(t, consentv1.WatchResetReason_WATCH_RESET_REASON_START).GetTenants()
 	w.caughtUp(t)
 	for number := int64(1); ; number++ {

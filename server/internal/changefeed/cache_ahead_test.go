@@ -78,7 +78,7 @@ func resumeAt(t *testing.T, replica *provingReplica, position uint64) func() *co
 	}
 	go func() { _ = service.Watch(stream) }()
 	stream.asked <- &consentv1.WatchRequest{Message: &consentv1.WatchRequest_Start{
-		Start: &consentv1.WatchStart{Epoch: testEpoch, Position: position},
+		Start: &consentv1.WatchStart{Epoch: testEpoch, Position: position, Rules: newestRules},
 	}}
 
 	return func() *consentv1.WatchPong {

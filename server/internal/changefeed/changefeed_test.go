@@ -15,6 +15,7 @@ import (
 	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/fanout"
 	"github.com/consentd/consentd/server/internal/tasks"
@@ -94,8 +95,10 @@ func newService(replica *fakeReplica) *Service {
 	})
 }
 
+const newestRules = uint32(version.NewestRules)
+
 var startRequest = &consentv1.WatchRequest{
-	Message: &consentv1.WatchRequest_Start{Start: &consentv1.WatchStart{}},
+	Message: &consentv1.WatchRequest_Start{Start: &consentv1.WatchStart{Rules: newestRules}},
 }
 
 // memoryStream is an in-memory Watch stream that passes responses to the send callback.
