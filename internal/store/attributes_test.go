@@ -7,6 +7,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -230,6 +231,7 @@ func TestAuthorisationCoversKnownConsents(t *testing.T) {
 				for _, name := range all {
 					p := *s.Head().Tenants[testTenant].Policy.Permission(name)
 					p.Bases, p.DoubleOptIn, p.NoticeMin = []consent.Basis{consent.BasisConsent}, false, 0
+					p.Prepared = policy.Prepared{}
 					d := rules.Decide(&p, s.Record(key, &buf), rules.Question{}, f.stamp+minute)
 					if d.Allowed != slices.Contains(tt.allowed, name) {
 						t.Errorf("%s: Decide(%s) = %+v, want Allowed = %t",

@@ -224,6 +224,7 @@ func TestRefusalUnderOneIDReachesAll(t *testing.T) {
 		write(KeyedEvent{other, consented}, KeyedEvent{said, consented})
 		p := *f.store.Head().Tenants[testTenant].Policy.Permission(permission)
 		p.Bases = []consent.Basis{consent.BasisConsent, consent.BasisPublicTask}
+		p.Prepared = policy.Prepared{}
 		for _, key := range []Key{said, other} {
 			if d := rules.Decide(&p, f.record(key), rules.Question{}, f.stamp+second); d.Allowed {
 				rt.Fatalf("Decide(%v) after a guardian's refusal = %+v, want DENY", key, d)
