@@ -1,7 +1,6 @@
 package rules
 
 import (
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -434,26 +433,6 @@ func TestPreparedDecidesTheSame(t *testing.T) {
 			t.Errorf("permission %s isn't prepared after Bind(), want it prepared", p.Name)
 		}
 	}
-}
-
-// TestChangedAfterPreparing modifies a permission after prepare, as callers may do with a policy's
-// permissions. The decision must reflect the new field values.
-func TestChangedAfterPreparing(t *testing.T) {
-	testrapid.Check(t, func(t *rapid.T) {
-		s, other := drawScenario(t), drawScenario(t)
-		s.p.Prepare(decisions)
-		fields, others := reflect.ValueOf(s.p).Elem(), reflect.ValueOf(other.p).Elem()
-		for i := range fields.NumField() {
-			if fields.Type().Field(i).Name != "Prepared" && rapid.Bool().Draw(t, "change") {
-				fields.Field(i).Set(others.Field(i))
-			}
-		}
-		got := s.decide()
-		s.p.Prepared = policy.Prepared{}
-		if want := s.decide(); got != want {
-			t.Fatalf("Decide() with a permission modified after prepare() = %v, want %v", got, want)
-		}
-	})
 }
 
 // TestOptOutRulesOutOtherBases appends an opt-out for one permission. The opt-out must rule out

@@ -1,10 +1,6 @@
 package policy
 
-import (
-	"unsafe"
-
-	"github.com/consentd/consentd/consent"
-)
+import "github.com/consentd/consentd/consent"
 
 // Table is the decision table, as far as a policy depends on it.
 type Table interface {
@@ -17,12 +13,12 @@ type Table interface {
 // Candidates holds a set of a Table's rules for each basis. The common rules are under BasisNone.
 type Candidates [consent.BasisPublicTask + 1]uint64
 
-// Prepared caches the rules that can match under the policy, so that Decide can skip the others. It
-// is valid until the permission is modified.
+// Prepared caches the rules that can match under a permission's settings, so that rules.Decide can
+// skip the others. A bound permission must therefore not be modified. A test that changes the
+// settings of a copy must reset the copy's Prepared.
 type Prepared struct {
 	rules Candidates
-	// from is a copy of the permission when rules was computed, for detecting later changes.
-	from *Permission
+	isSet bool
 }
 
 // Equal always returns true, so that comparisons of permissions ignore this cached data.
@@ -32,23 +28,14 @@ func (Prepared) Equal(Prepared) bool { return true }
 // parsed lacks a table.
 func (p *Permission) Prepare(t Table) {
 	if t != nil {
-		from := *p
-		p.Prepared = Prepared{t.Candidates(p), &from}
+		p.Prepared = Prepared{rules: t.Candidates(p), isSet: true}
 	}
 }
 
-// Candidates returns the prepared rules, or nil if the caller constructed or modified the
-// permission through its exported fields.
+// Candidates returns the prepared rules, or nil if the permission isn't prepared.
 func (p *Permission) Candidates() *Candidates {
-	if from := p.Prepared.from; from != nil && p.rawBytes() == from.rawBytes() {
-		return &p.Prepared.rules
+	if !p.Prepared.isSet {
+		return nil
 	}
-	return nil
-}
-
-// rawBytes returns the raw bytes of the struct fields that precede Prepared, for detecting
-// modifications. Changes inside a slice or map go undetected, so rule.policy callbacks must not
-// read their contents.
-func (p *Permission) rawBytes() string {
-	return unsafe.String((*byte)(unsafe.Pointer(p)), unsafe.Offsetof(p.Prepared))
+	return &p.Prepared.rules
 }
