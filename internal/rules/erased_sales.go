@@ -12,25 +12,25 @@ import (
 
 // ErasedSales returns a key for each sale date that an erasure removes, plus one that marks the
 // list as complete. It is used for erasures without an explicit time. The caller stores the keys,
-// so that FoldContext.Erased can recognize a resent sale.
+// so that the fold can recognize a resent sale.
 //
 // attributes holds the id's earlier attribute events. previous is the time of the previous erasure,
 // or zero. If that erasure stored no keys, the list can't be complete, and the result is nil.
-func (c *FoldContext) ErasedSales(attributes []event.Event, previous, erasedAt consent.Time) (keys []event.Event) {
+func (c *FoldContext) ErasedSales(attributes []event.Event, previous, erasedAt consent.Time) (keys []LookupKey) {
 	if previous != 0 && !c.knowsSalesBefore(previous) {
 		return nil
 	}
 
 	for i := range attributes {
 		if day := attributes[i].Attributes.LastSale; day != nil {
-			keys = append(keys, saleKey(*day).exported(0))
+			keys = append(keys, saleKey(*day))
 		}
 	}
-	return append(keys, allSalesKey(erasedAt).exported(0))
+	return append(keys, allSalesKey(erasedAt))
 }
 
 func (c *FoldContext) knowsSalesBefore(erasedAt consent.Time) bool {
-	return c.traceTime(allSalesKey(erasedAt)) != 0
+	return c.storedTime(allSalesKey(erasedAt)) != 0
 }
 
 // hasSaleSinceErasure reports whether the event's LastSale is certainly a new sale, rather than
@@ -49,5 +49,5 @@ func (f *foldState) hasSaleSinceErasure(ev *event.Event) bool {
 	// sale, and the event is an order (it has a reference). A sync or import may contain old sales
 	// that were never recorded, and so match nothing either.
 	isOrder := ev.Evidence.Reference != "" && !ev.Undated
-	return isOrder && f.c.knowsSalesBefore(erasedAt) && f.c.traceTime(saleKey(*day)) == 0
+	return isOrder && f.c.knowsSalesBefore(erasedAt) && f.c.storedTime(saleKey(*day)) == 0
 }

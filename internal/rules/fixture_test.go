@@ -202,7 +202,7 @@ type testLedger struct {
 	record  Record
 	history []event.Event
 	c       FoldContext
-	erased  map[lookupKey]consent.Time // mirrors the store's erased evidence
+	erased  map[LookupKey]consent.Time // mirrors the store's erased evidence
 	// forgotten holds the times of erased attribute events that contained a guardian's answer.
 	forgotten   map[consent.Time]bool
 	erasedForms []ErasedForm
@@ -211,21 +211,27 @@ type testLedger struct {
 // erase retains the evidence keys of an event that an erasure removes.
 func (l *testLedger) erase(e *event.Event) {
 	if l.erased == nil {
-		l.erased, l.forgotten = map[lookupKey]consent.Time{}, map[consent.Time]bool{}
+		l.erased, l.forgotten = map[LookupKey]consent.Time{}, map[consent.Time]bool{}
 	}
 	if e.Attributes.GuardianAuthorised != nil {
 		l.forgotten[e.OccurredAt] = true
 	}
-	for _, form := range slices.Concat(e.ReplayableParts(), Traces(e, Removal{IsErasure: true})) {
-		key := evidenceKey(&form)
+
+	keys := Traces(e, Removal{IsErasure: true})
+	for _, form := range e.ReplayableParts() {
+		keys = append(keys, evidenceKey(&form))
 		if hash := FormHash(&form); hash != 0 {
 			l.erasedForms = append(l.erasedForms, ErasedForm{hash, form.OccurredAt})
 		}
+	}
+	for _, key := range keys {
 		if at, found := l.erased[key]; !found || e.OccurredAt < at {
 			l.erased[key] = e.OccurredAt
 		}
 	}
 }
+
+func (l *testLedger) storedTime(key LookupKey) consent.Time { return l.erased[key.normalized()] }
 
 // remembered returns a copy of events without the guardian authorisations that an erasure removed.
 func (l *testLedger) remembered(events []event.Event) []event.Event {
@@ -234,7 +240,7 @@ func (l *testLedger) remembered(events []event.Event) []event.Event {
 }
 
 func (l *testLedger) write(e event.Event) event.Effect {
-	l.c.Erased = func(e *event.Event) consent.Time { return l.erased[evidenceKey(e)] }
+	l.c.StoredTime = l.storedTime
 	l.c.ErasedForms = func() []ErasedForm { return l.erasedForms }
 	formsBefore := len(l.erasedForms)
 	var effect event.Effect

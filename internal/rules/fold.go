@@ -20,18 +20,19 @@ type FoldContext struct {
 	// Rules is the newest version that all replicas support. It matters only in a release that
 	// changes the fold. Versions with an outdated fold, including zero, default to NewestRules.
 	Rules version.Rules
-	// Erased detects replays of events that aren't in the id's history, because they were erased,
-	// undone or lost in a restore, or belong to a linked id. It returns the time of such an event
-	// with the same evidence as its argument, or zero. The argument may also be a lookup key from
-	// Event.Traces. Erased may be nil.
-	Erased func(*event.Event) consent.Time
+	// StoredTime returns the time that the caller stores under a key, or zero. It may be nil. The
+	// caller stores two kinds of times:
+	//   - the times of events that were erased, undone or lost in a restore, or belong to a linked
+	//     id, so that their replays are detected (see LookupKeyOf, Traces and ErasedSales);
+	//   - the times computed from the histories of linked ids (see SharedTime).
+	StoredTime func(LookupKey) consent.Time
 	// ErasedForms returns the hashed proof references (such as form ids) and the times of the
-	// consents that Erased can find. It is nil if nothing was erased.
+	// consents that StoredTime can find. It is nil if nothing was erased.
 	ErasedForms func() []ErasedForm
-	// SharedTime looks up a time that was computed from the histories of linked ids (see
-	// SharedTimes and LastSharedTime). It returns zero for an unknown key. If SharedTime is nil,
-	// the fold calls Erased instead.
-	SharedTime func(key *event.Event) consent.Time
+
+	// ignoresSharedTimes is set while shared times are recomputed, so that the stored results don't
+	// affect the new ones.
+	ignoresSharedTimes bool
 }
 
 // Fold applies event to r, and returns the new record and the event's effect. The event must be

@@ -410,7 +410,7 @@ func statedSaleDay(ev *event.Event) consent.Time {
 
 // attributeKeys returns the replay-detection keys of the event's attributes. An attribute with a
 // reference also gets a key without it, because resending it with no reference is a replay too.
-func attributeKeys(e *event.Event) (keys []lookupKey) {
+func attributeKeys(e *event.Event) (keys []LookupKey) {
 	for field := range e.Attributes.Fields().Each {
 		keys = append(keys, attributeKey(e, field, ""))
 		if e.Evidence.Reference != "" {

@@ -18,7 +18,7 @@ const maxIncrementalWords = 256
 //
 // That is exact only if events affect each other through the record alone. An IncrementalFold
 // therefore supports consents, uses, links and blocking events, unless one may refer to a consent
-// by its evidence. The id must have no removed events: FoldContext.Erased must find nothing.
+// by its evidence. The id must have no removed events: FoldContext.StoredTime must find nothing.
 type IncrementalFold struct {
 	c        FoldContext
 	events   []event.Event // the history, followed by the added events

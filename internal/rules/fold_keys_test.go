@@ -22,32 +22,34 @@ func TestKeyEncodings(t *testing.T) {
 	proof, bareProof := fromCRM(event.EvidenceAdded, "r"), fromCRM(event.EvidenceAdded, "")
 	sale := fromCRM(event.AttributesSet, "")
 	sale.Attributes.LastSale = &event.Date{1970, 1, 2}
-	shared := SharedTimes([]event.Event{revocation}, nil, func(*event.Event) consent.Time { return 0 })
+	shared := SharedTimes([]event.Event{revocation}, nil, nil)
 
 	var got []string
-	for _, keys := range [][]event.Event{
+	for _, keys := range [][]LookupKey{
 		Traces(&theConsent, Removal{}), Traces(&revocation, Removal{}), Traces(&proof, Removal{}),
 		Traces(&bareProof, Removal{}), Traces(&sale, Removal{}),
 		{shared[0].Key, shared[1].Key, LastSharedTime(10, 5).Key},
 		new(FoldContext).ErasedSales([]event.Event{sale}, 0, 10),
 	} {
 		for _, key := range keys {
-			id := key.Evidence.Reference
-			got = append(got, fmt.Sprintf("%s %d %q", key.Kind, key.OccurredAt, id))
+			if key != (LookupKey{Kind: key.Kind, Reference: key.Reference}) {
+				t.Errorf("encoded key = %+v, want only a kind and a reference", key)
+			}
+			got = append(got, fmt.Sprintf("%s %q", key.Kind, key.Reference))
 		}
 	}
 
 	want := []string{
-		`retracted 10 "\xff\x02\x00\aundated\x01a\x01r\x00"`,
-		`objection_lifted 10 "\xff\x00\x00\x03a;;\x03crm"`,
-		`evidence_added 10 "\xff\x00\x00\x01a\x01r"`,
-		`evidence_added 10 "\xff\x00\f\x01a\x03crm\x00"`,
-		`attributes_set 10 "\xff\x10\x86\x84\x90{\x03a;;\x03crm\x00"`,
-		`linked 10 "\xff\x14\x00\x10objection_lifted\v\xff\x00\x00\x03a;;\x03crm"`,
-		`linked 10 "\xff\x14\x02\x10objection_lifted\v\xff\x00\x00\x03a;;\x03crm"`,
-		`unlinked 10 "\xff\x14\x00"`,
-		`attributes_set 0 "\xff\x80\xf0\xb2R\x00\verased sale"`,
-		`erased 0 "\xff\x14\x00\ferased sales"`,
+		`retracted "\xff\x02\x00\aundated\x01a\x01r\x00"`,
+		`objection_lifted "\xff\x00\x00\x03a;;\x03crm"`,
+		`evidence_added "\xff\x00\x00\x01a\x01r"`,
+		`evidence_added "\xff\x00\f\x01a\x03crm\x00"`,
+		`attributes_set "\xff\x10\x86\x84\x90{\x03a;;\x03crm\x00"`,
+		`linked "\xff\x14\x00\x10objection_lifted\v\xff\x00\x00\x03a;;\x03crm"`,
+		`linked "\xff\x14\x02\x10objection_lifted\v\xff\x00\x00\x03a;;\x03crm"`,
+		`unlinked "\xff\x14\x00"`,
+		`attributes_set "\xff\x80\xf0\xb2R\x00\verased sale"`,
+		`erased "\xff\x14\x00\ferased sales"`,
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("encoded keys mismatch (-want +got):\n%s", diff)
@@ -63,24 +65,29 @@ func TestSharedTimeLookup(t *testing.T) {
 	objection := event.Event{Kind: event.Objected, OccurredAt: 20, Evidence: event.Evidence{Source: "desk"}}
 	history := []event.Event{objection, revocation}
 
-	none := func(*event.Event) consent.Time { return 0 }
-	stored := map[lookupKey]consent.Time{}
-	for _, shared := range SharedTimes(history, []event.Event{underOtherID}, none) {
-		stored[evidenceKey(&shared.Key)] = shared.At
+	stored := map[LookupKey]consent.Time{}
+	lookup := func(key LookupKey) consent.Time { return stored[key] }
+	for _, shared := range SharedTimes(history, []event.Event{underOtherID}, lookup) {
+		stored[shared.Key] = shared.At
 	}
-	lookup := func(key *event.Event) consent.Time { return stored[evidenceKey(key)] }
 
 	for name, tt := range map[string]struct {
 		c    FoldContext
 		want consent.Time
 	}{
-		"no lookups":               {FoldContext{}, 30},
-		"SharedTime":               {FoldContext{SharedTime: lookup}, 10},
-		"only Erased":              {FoldContext{Erased: lookup}, 10},
-		"Erased beside SharedTime": {FoldContext{Erased: lookup, SharedTime: none}, 30},
+		"without stored times": {FoldContext{}, 30},
+		"with stored times":    {FoldContext{StoredTime: lookup}, 10},
 	} {
 		if got := FoldHistory(history, tt.c).mark(MarkLiftedMarketing, 0, 0, 0); got != tt.want {
 			t.Errorf("%s: revocation time = %d, want %d", name, got, tt.want)
+		}
+	}
+
+	// If the link is retracted, the stored times must not keep the revocation backdated.
+	for _, shared := range SharedTimes(history, nil, lookup) {
+		if shared.At != revocation.OccurredAt {
+			t.Errorf("SharedTimes() without the linked id = %+v, want the time %d",
+				shared, revocation.OccurredAt)
 		}
 	}
 }

@@ -14,17 +14,18 @@ import (
 //
 // Replay detection (fold_replay_dating.go) therefore also runs on the combined histories of all
 // linked ids. If it backdates an event to an earlier copy, the store saves that "shared time", and
-// the id's fold looks it up through FoldContext.SharedTime. The time is recomputed when a link is
+// the id's fold looks it up through FoldContext.StoredTime. The time is recomputed when a link is
 // retracted or an opt-out arrives late.
 
 // SharedTime is the time from which an event applies, given that it may be a replay of an event
 // under a linked id.
 type SharedTime struct {
 	// Key identifies the event. The caller stores At under Key, and returns it from
-	// FoldContext.SharedTime. Despite its type, Key isn't a real event, and must not be folded.
-	// Key.OccurredAt is the event's time before backdating.
-	Key event.Event
+	// FoldContext.StoredTime.
+	Key LookupKey
 	At  consent.Time
+	// OccurredAt is the event's time before backdating. It applies if no time is stored.
+	OccurredAt consent.Time
 }
 
 // sharedPart selects which of an event's two times a SharedTime holds.
@@ -73,7 +74,7 @@ func DecidesSharedTimes(k event.Kind) bool {
 }
 
 func newSharedTime(e *event.Event, part sharedPart, at consent.Time) SharedTime {
-	return SharedTime{Key: sharedKey(e, part).exported(e.OccurredAt), At: at}
+	return SharedTime{Key: sharedKey(e, part), At: at, OccurredAt: e.OccurredAt}
 }
 
 // sharedTime returns the event's backdated time if it replays an event under a linked id, and
@@ -86,11 +87,10 @@ func (c *FoldContext) sharedTime(ev *event.Event, part sharedPart) consent.Time 
 }
 
 // SharedTimes returns the times from which an id's events apply, after backdating replays (see
-// Event.HasSharedTime). own holds the id's events, and others those of its linked ids. The erased
-// callback is like FoldContext.Erased, but covers all of these ids.
-func SharedTimes(own, others []event.Event, erased func(*event.Event) consent.Time) (times []SharedTime) {
-	// Stub out the SharedTime lookup, so that earlier results don't affect the new ones.
-	c := FoldContext{Erased: erased, SharedTime: func(*event.Event) consent.Time { return 0 }}
+// HasSharedTime). own holds the id's events, and others the events of its linked ids. storedTime is
+// like FoldContext.StoredTime, but covers all of these ids.
+func SharedTimes(own, others []event.Event, storedTime func(LookupKey) consent.Time) (times []SharedTime) {
+	c := FoldContext{StoredTime: storedTime, ignoresSharedTimes: true}
 	s := c.statementsOf(slices.Concat(own, others))
 	replays := s.findSourceReplays().revocations
 

@@ -27,7 +27,7 @@ import (
 //
 // If an erasure, import undo or restore removes the first occurrence, the store keeps its time,
 // indexed by keyed hashes that also encode whether it was undated or retracted (see Traces and
-// FoldContext.Erased).
+// FoldContext.StoredTime).
 //
 // Comparing each event with the record on arrival would be simpler. But records don't store
 // evidence, and a later write may retract the original or add an earlier one.
@@ -61,22 +61,14 @@ type Removal struct {
 	HasRetraction bool
 }
 
-// Traces returns the extra keys that the caller must store when it removes the event, so that
-// FoldContext.Erased still detects its replays. The keys cover the parts of the event that
-// ReplayableParts omits, and record whether it was undated or retracted. Each key is returned as an
-// Event with e's time, which must not be folded.
+// Traces returns the extra keys under which the caller must store the event's time when it removes
+// the event, so that its replays are still detected. The keys cover the parts of the event that
+// ReplayableParts omits, and record whether it was undated or retracted.
 //
 // For an erasure, Traces returns no keys for attributes unless they were retracted. The keys are
 // stored as hashes, from which anyone with the cluster's secret key could brute-force a birth date.
 // Sale dates are the exception (see ErasedSales).
-func Traces(e *event.Event, why Removal) (traces []event.Event) {
-	for _, key := range traceKeys(e, why) {
-		traces = append(traces, key.exported(e.OccurredAt))
-	}
-	return traces
-}
-
-func traceKeys(e *event.Event, why Removal) (keys []lookupKey) {
+func Traces(e *event.Event, why Removal) (keys []LookupKey) {
 	switch {
 	case hasEncodedKey(e):
 		// Add the keys that ReplayableParts omits: those of proofs, and of revocations that have no
@@ -115,7 +107,7 @@ type statements struct {
 	retractedBy []int
 	// first maps each replay-detection key to the index of the first event with that key. It is nil
 	// if no event may be a replay.
-	first map[lookupKey]int
+	first map[LookupKey]int
 	// ofRemoved lists the effective retractions whose targets were removed from the history.
 	ofRemoved []*event.Event
 }
@@ -155,8 +147,8 @@ func (s *statements) findRetractionsOfRemoved() {
 
 // findFirsts builds s.first, which maps each replay-detection key to its first occurrence.
 func (s *statements) findFirsts() {
-	s.first = make(map[lookupKey]int, len(s.events))
-	add := func(i int, key lookupKey) {
+	s.first = make(map[LookupKey]int, len(s.events))
+	add := func(i int, key LookupKey) {
 		first, found := s.first[key]
 		if !found || isBetterOriginal(&s.events[i], &s.events[first]) {
 			s.first[key] = i
@@ -279,7 +271,7 @@ func (s *statements) firstWithKeyOf(part *event.Event) original {
 
 // removed reconstructs a first occurrence that is missing from the history, given its key and the
 // time stored for it. It returns the zero value if that time is zero.
-func (s *statements) removed(key lookupKey, at consent.Time) original {
+func (s *statements) removed(key LookupKey, at consent.Time) original {
 	first := original{at: at}
 	if at == 0 {
 		return first
@@ -287,11 +279,11 @@ func (s *statements) removed(key lookupKey, at consent.Time) original {
 
 	// If the removed event was an undated consent, Traces stored an extra key for it. Removing a
 	// later undated replay stores that key too, so it counts only if its time matches.
-	if key.kind == event.Granted {
-		first.isUndated = s.c.traceTime(key.undatedKey()) == at
+	if key.Kind == event.Granted {
+		first.isUndated = s.c.storedTime(key.undatedKey()) == at
 	}
 	for _, retraction := range s.ofRemoved {
-		if s.c.traceTime(key.retractedKey(retraction.Retraction.Of)) != 0 {
+		if s.c.storedTime(key.retractedKey(retraction.Retraction.Of)) != 0 {
 			first.retractedAt = max(first.retractedAt, retraction.OccurredAt)
 		}
 	}

@@ -198,10 +198,11 @@ func (f *foldState) namedSubmission(id event.NameID, ev *event.Event) (at consen
 
 	// A consent that was erased also counts as found. Otherwise its confirmation would seem to
 	// refer to no specific consent, and would confirm all newer ones.
-	if !named && f.c.Erased != nil {
-		_, permission := f.c.Names.Name(id)
-		scope := event.Scope{Permissions: []string{permission}}
-		named = f.c.Erased(&event.Event{Kind: event.Granted, Evidence: ev.Evidence, Scope: scope}) != 0
+	if !named && f.c.StoredTime != nil {
+		key := LookupKeyOf(ev)
+		key.Kind = event.Granted
+		_, key.Permission = f.c.Names.Name(id)
+		named = f.c.StoredTime(key) != 0
 	}
 	return known.at, named
 }

@@ -75,7 +75,7 @@ func (s *sources) findRevocationReplay(index int) *revocationReplay {
 
 	// The first occurrence may have been removed from the history, leaving only its time. Backdate
 	// to that time, unless the remaining events make it irrelevant.
-	removed := s.removed(key, s.c.traceTime(key))
+	removed := s.removed(key, s.c.storedTime(key))
 	isEarlier := removed.at != 0 && removed.at <= found.original.at
 	if isEarlier && !s.canIgnoreRemoved(revocation, related, removed.at) {
 		found.original = removed

@@ -230,7 +230,7 @@ func (s *sources) originalOfAttribute(
 	// failed lookup returns time zero, and so counts as erased. A retracted event matches even
 	// after an erasure, so that its replays stay retracted (see Traces).
 	key := attributeKey(ev, field, ev.Evidence.Reference)
-	removed := s.removed(key, s.c.traceTime(key))
+	removed := s.removed(key, s.c.storedTime(key))
 	isContradicted := last >= 0 && s.events[last].OccurredAt >= removed.at
 	isErased := removed.at <= s.erasedAt && removed.retractedAt == 0
 	if removed.at > ev.OccurredAt || isContradicted || isErased {

@@ -275,8 +275,9 @@ func InvalidationBefore(unlinkedAt consent.Time, events EventsBetween) (at conse
 // predate the id's invalidation ended. The caller supplies it, because the id's own history doesn't
 // show when the other ids were unlinked.
 func LastSharedTime(unlinkedAt, sharedUntil consent.Time) SharedTime {
-	key := unlinkKey(unlinkedAt).exported(unlinkedAt)
-	return SharedTime{Key: key, At: max(sharedUntil, event.MinTime)}
+	return SharedTime{
+		Key: unlinkKey(unlinkedAt), At: max(sharedUntil, event.MinTime), OccurredAt: unlinkedAt,
+	}
 }
 
 // sharedUntil returns the last time, up to unlinkedAt, at which this id was still linked to another

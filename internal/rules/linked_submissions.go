@@ -37,8 +37,8 @@ type LinkedHistory interface {
 	// EventsWith returns the events with any of the given evidence references, which must be
 	// sorted. It may omit events other than consents, proofs and uses.
 	EventsWith(references []string) []*event.Event
-	// Erased has the same semantics as FoldContext.Erased.
-	Erased(ev *event.Event) consent.Time
+	// StoredTime has the same semantics as FoldContext.StoredTime.
+	StoredTime(key LookupKey) consent.Time
 }
 
 // Served returns the merged record from which the id's checks are answered. It is like
@@ -206,7 +206,8 @@ func (o *ownSubmissions) at(key grantKey) []consentEvent {
 			if !submits(ev, permission) {
 				continue
 			}
-			if replay := asConsent(ev, permission); o.History.Erased(replay) == key.at {
+			replay := asConsent(ev, permission)
+			if o.History.StoredTime(LookupKeyOf(replay)) == key.at {
 				consents = append(consents, replay)
 			}
 		}
@@ -316,7 +317,7 @@ func groupByReference(events []*event.Event) (grouped map[string][]*event.Event)
 
 // isKnown reports whether any current or removed event of the other id shares c's reference.
 func (m *submissionMatcher) isKnown(c consentEvent) bool {
-	return c.Evidence.Reference != "" && (len(m.eventsOf(c)) > 0 || m.other.Erased(c) != 0)
+	return c.Evidence.Reference != "" && (len(m.eventsOf(c)) > 0 || m.other.StoredTime(LookupKeyOf(c)) != 0)
 }
 
 // originalOf finds the earliest consent under the other id of which g is a replay. It is like
@@ -359,7 +360,7 @@ func wasUndated(c consentEvent, at consent.Time, events []*event.Event, history 
 
 	// The undated import may have been removed from the history. Ignore that for a consent from a
 	// TC string, whose replays are flagged as undated anyway.
-	listedAt := history.Erased(new(evidenceKey(c).undatedKey().exported(0)))
+	listedAt := history.StoredTime(evidenceKey(c).undatedKey())
 	return listedAt != 0 && listedAt <= at && !isFromString(c)
 }
 
@@ -380,7 +381,7 @@ func (m *submissionMatcher) findOriginal(
 
 	// No grant matches. The submission may have covered other permissions, or its grant was
 	// removed.
-	at = m.other.Erased(c)
+	at = m.other.StoredTime(LookupKeyOf(c))
 	for _, ev := range m.eventsOf(c) {
 		if ev.Kind == event.Granted || ev.Kind == event.EvidenceAdded {
 			at = earlier(at, ev.OccurredAt)
@@ -404,7 +405,7 @@ func (m *submissionMatcher) producedGrant(c consentEvent, theirs grant) bool {
 	isSubmitted := func(e *event.Event) bool {
 		return e.OccurredAt == theirs.at && submits(e, c.FormPermission())
 	}
-	return slices.ContainsFunc(m.eventsOf(c), isSubmitted) || m.other.Erased(c) == theirs.at
+	return slices.ContainsFunc(m.eventsOf(c), isSubmitted) || m.other.StoredTime(LookupKeyOf(c)) == theirs.at
 }
 
 // isUnidentified reports whether a grant's consent came with neither a time nor a reference.

@@ -367,8 +367,8 @@ func (c *FoldContext) hasErased(ev *event.Event) bool {
 
 	// Removed proofs, attributes and revocations without a reference are remembered under separate
 	// lookup keys: see Event.Traces.
-	hasTrace := func(key lookupKey) bool { return c.traceTime(key) != 0 }
-	if ev.LacksTime() && slices.ContainsFunc(traceKeys(ev, Removal{}), hasTrace) {
+	hasTrace := func(key LookupKey) bool { return c.storedTime(key) != 0 }
+	if ev.LacksTime() && slices.ContainsFunc(Traces(ev, Removal{}), hasTrace) {
 		return true
 	}
 

@@ -42,7 +42,7 @@ func sourceKeys(e *event.Event) (keys []SummaryKey) {
 		}
 	case e.Kind == event.EvidenceAdded:
 		for _, part := range e.SplitByPermission() {
-			encoded := statementKey(&part).id
+			encoded := statementKey(&part).Reference
 			keys = append(keys, SummaryKey{Kind: ofSource, Reference: encoded})
 		}
 	case isBareRevocation(e):

@@ -24,7 +24,7 @@ func TestSummaryFoldsLikeHistory(t *testing.T) {
 			e := drawReplay(t, l.history, at)
 			e.Recorded.Index = uint64(at)
 			before, history := slices.Clone(l.record), slices.Clone(l.history)
-			l.c.Erased = func(e *event.Event) consent.Time { return l.erased[evidenceKey(e)] }
+			l.c.StoredTime = l.storedTime
 			l.c.ErasedForms = func() []ErasedForm { return l.erasedForms }
 			wantKeep := true
 			var wantRecord Record

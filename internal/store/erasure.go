@@ -62,7 +62,7 @@ func (e eraser) storeSaleHashes(foldCtx *rules.FoldContext, erasedBefore consent
 
 	attributes := txn.plainEvents(txn.historyOf(key, s, event.AttributesSet))
 	for _, trace := range foldCtx.ErasedSales(attributes, erasedBefore, erasedAt) {
-		if hash := txn.state.pseudonyms.hashForm(key, &trace); txn.evidence(key, s, hash) == 0 {
+		if hash := txn.state.pseudonyms.hashForm(key, trace); txn.evidence(key, s, hash) == 0 {
 			s.keepEvidence(hash, erasedAt, txn.recordedAt)
 		}
 	}

@@ -148,13 +148,14 @@ func (d *eventDater) dateReplay() (isEarlier bool) {
 	// the opt-out still wins.
 	for _, submission := range ev.SplitByPermission() {
 		first := d.earliestInGroup(&submission)
-		noted := txn.erasedAt(key, s)(&submission)
+		lookup := rules.LookupKeyOf(&submission)
+		noted := txn.erasedAt(key, s)(lookup)
 
 		// Store the earlier time under a hash of the evidence, as is done for erased events, so
 		// that it is found whenever the record is rebuilt. Keep a stored time that is at least as
 		// early.
 		if first < submission.OccurredAt && (noted == 0 || first < noted) {
-			s.keepEvidence(txn.state.pseudonyms.hashForm(key, &submission), first, txn.recordedAt)
+			s.keepEvidence(txn.state.pseudonyms.hashForm(key, lookup), first, txn.recordedAt)
 			isEarlier = true
 		}
 	}
@@ -173,16 +174,17 @@ func (d *eventDater) dateReplayOfFutureEvent() {
 	asSent := *ev
 	asSent.OccurredAt = d.sentAt
 	id := asSent.ID()
-	asSent.Evidence.Reference = "\xff" + string(id[:])
+	lookup := rules.LookupKeyOf(ev)
+	lookup.Reference = "\xff" + string(id[:])
 
 	// If a time is stored for this event, it is a replay, and gets that time. Otherwise store its
 	// time for future replays, but only if it differs from the one that the caller sent. If it
 	// doesn't, a replay already has the right time.
-	if first := txn.erasedAt(key, s)(&asSent); first != 0 {
+	if first := txn.erasedAt(key, s)(lookup); first != 0 {
 		ev.OccurredAt = first
 		ev.Stamped = true
 	} else if isAhead := ev.OccurredAt != d.sentAt; isAhead {
-		hash := txn.state.pseudonyms.hashEvidence(key, &asSent)
+		hash := txn.state.pseudonyms.hashEvidence(key, lookup)
 		s.keepEvidence(hash, ev.OccurredAt, txn.recordedAt)
 	}
 }
@@ -208,7 +210,7 @@ func (d *eventDater) earliestInGroup(ev *event.Event) consent.Time {
 			}
 		}
 
-		if erased := txn.erasedAt(key, other)(ev); erased != 0 {
+		if erased := txn.erasedAt(key, other)(rules.LookupKeyOf(ev)); erased != 0 {
 			first = min(first, erased)
 		}
 	}

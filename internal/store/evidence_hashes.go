@@ -33,22 +33,22 @@ const evidenceText = "consentd evidence, version 1"
 // formText is the domain separator for hashForm.
 const formText = "consentd evidence, version 2"
 
-// hashForm returns the keyed hash of an event's subject, kind, permission and reference. An event
-// with several permissions must be split first: see event.Event.SplitByPermission.
-func (p Pseudonymizer) hashForm(subject Key, e *event.Event) Key {
+// hashForm returns the keyed hash of a subject, and of a key's kind, permission and reference.
+func (p Pseudonymizer) hashForm(subject Key, k rules.LookupKey) Key {
 	var buf [usualIDBytes]byte
-	text := append(appendKey(append(buf[:0], formText...), subject), byte(e.Kind))
-	text = appendBytes(text, []byte(e.FormPermission()))
-	return p.hash(appendBytes(text, []byte(e.Evidence.Reference)))
+	text := append(appendKey(append(buf[:0], formText...), subject), byte(k.Kind))
+	text = appendBytes(text, []byte(k.Permission))
+	return p.hash(appendBytes(text, []byte(k.Reference)))
 }
 
-// hashEvidence returns the keyed hash of an event's kind, method, source and reference.
-func (p Pseudonymizer) hashEvidence(subject Key, e *event.Event) Key {
+// hashEvidence returns the keyed hash of a subject, and of a key's kind, method, source and
+// reference.
+func (p Pseudonymizer) hashEvidence(subject Key, k rules.LookupKey) Key {
 	var buf [usualIDBytes]byte
 	text := appendKey(append(buf[:0], evidenceText...), subject)
-	text = append(text, byte(e.Kind), byte(e.Evidence.Method))
-	text = appendBytes(text, []byte(e.Evidence.Source))
-	return p.hash(appendBytes(text, []byte(e.Evidence.Reference)))
+	text = append(text, byte(k.Kind), byte(k.Method))
+	text = appendBytes(text, []byte(k.Source))
+	return p.hash(appendBytes(text, []byte(k.Reference)))
 }
 
 // formEvidence converts the 16-bit hash of an erased consent (see rules.ErasedForm) to a Key, so
@@ -59,25 +59,25 @@ func formEvidence(hash uint16) Key { return Key{0, uint64(hash)} }
 // isFormEvidence reports whether key was produced by formEvidence.
 func isFormEvidence(key Key) bool { return key[0] == 0 }
 
-// erasedAt implements rules.FoldContext.Erased: the returned function looks up the earliest time
-// of an erased event with the same evidence, or zero.
-func (txn *entryTxn) erasedAt(subject Key, s *pendingSubject) func(*event.Event) consent.Time {
-	return func(ev *event.Event) (first consent.Time) {
+// erasedAt implements rules.FoldContext.StoredTime: the returned function looks up the earliest
+// time stored under a key, or zero.
+func (txn *entryTxn) erasedAt(subject Key, s *pendingSubject) func(rules.LookupKey) consent.Time {
+	return func(key rules.LookupKey) (first consent.Time) {
 		if len(s.newHashes) == 0 && !txn.hasHashes(subject, s) {
 			return 0
 		}
-		return txn.state.pseudonyms.firstErased(subject, ev,
+		return txn.state.pseudonyms.firstErased(subject, key,
 			func(hash Key) consent.Time { return txn.evidence(subject, s, hash) })
 	}
 }
 
-// firstErased returns the earliest time of an erased copy of event, using timeOf to look up hashes.
+// firstErased returns the earliest time stored under key, using timeOf to look up hashes.
 // It tries both hashForm and hashEvidence, which early releases used. The old hashes can't be
 // migrated, because their events are gone.
 func (p Pseudonymizer) firstErased(
-	subject Key, ev *event.Event, timeOf func(hash Key) consent.Time,
+	subject Key, key rules.LookupKey, timeOf func(hash Key) consent.Time,
 ) consent.Time {
-	return earliest(timeOf(p.hashForm(subject, ev)), timeOf(p.hashEvidence(subject, ev)))
+	return earliest(timeOf(p.hashForm(subject, key)), timeOf(p.hashEvidence(subject, key)))
 }
 
 // erasedForms implements rules.FoldContext.ErasedForms: the returned function lists the 16-bit
@@ -179,11 +179,11 @@ func keepHashes(
 	keepSubmissionHashes(txn, key, s, ev, recorded)
 
 	for _, trace := range rules.Traces(ev, why) {
-		hash := txn.state.pseudonyms.hashForm(key, &trace)
+		hash := txn.state.pseudonyms.hashForm(key, trace)
 
 		// Keep the earliest time for each hash, because replays are backdated to their original.
-		if first := txn.evidence(key, s, hash); first == 0 || first > trace.OccurredAt {
-			s.keepEvidence(hash, trace.OccurredAt, recorded)
+		if first := txn.evidence(key, s, hash); first == 0 || first > ev.OccurredAt {
+			s.keepEvidence(hash, ev.OccurredAt, recorded)
 		}
 	}
 }
@@ -229,8 +229,9 @@ func keepSubmissionHashes(
 
 	for _, submission := range ev.ReplayableParts() {
 		at := submission.OccurredAt
-		if first := txn.erasedAt(subject, s)(&submission); first == 0 || first > at {
-			s.keepEvidence(txn.state.pseudonyms.hashForm(subject, &submission), at, recorded)
+		lookup := rules.LookupKeyOf(&submission)
+		if first := txn.erasedAt(subject, s)(lookup); first == 0 || first > at {
+			s.keepEvidence(txn.state.pseudonyms.hashForm(subject, lookup), at, recorded)
 		} else {
 			// The same event was already sent earlier, possibly under a linked id. Store that
 			// earlier time with the 16-bit hash below.

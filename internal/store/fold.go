@@ -368,16 +368,12 @@ func (w *eventWriter) isPlainUse(key Key, s *pendingSubject, use *event.Event) b
 func (txn *entryTxn) foldContext(
 	key Key, s *pendingSubject, t *policy.Tenant,
 ) rules.FoldContext {
-	// One lookup serves both Erased and SharedTime, because the times derived from linked ids are
-	// stored in the same key space as the hashes of erased evidence.
-	timeOf := txn.erasedAt(key, s)
 	return rules.FoldContext{
 		Tenant:      t.Number,
 		Names:       t.Names,
 		Index:       txn.index,
 		Rules:       txn.rulesOf(s),
-		Erased:      timeOf,
-		SharedTime:  timeOf,
+		StoredTime:  txn.erasedAt(key, s),
 		ErasedForms: txn.erasedForms(key, s),
 	}
 }

@@ -424,7 +424,7 @@ func (txn *entryTxn) loadSkippedRepeats(
 	// all events that this one may repeat, including erased ones.
 	times := []consent.Time{ev.OccurredAt}
 	for _, submission := range ev.SplitByPermission() {
-		times = append(times, foldCtx.Erased(&submission))
+		times = append(times, foldCtx.StoredTime(rules.LookupKeyOf(&submission)))
 		for i := range subject.history {
 			if rules.IsReplayOf(&submission, subject.history[i].event) {
 				times = append(times, subject.history[i].at)

@@ -41,8 +41,8 @@ func (h *sharedHistory) EventsWith(references []string) []*event.Event {
 	})
 }
 
-func (h *sharedHistory) Erased(ev *event.Event) consent.Time {
-	return h.txn.erasedAt(h.Key, h.subject)(ev)
+func (h *sharedHistory) StoredTime(key rules.LookupKey) consent.Time {
+	return h.txn.erasedAt(h.Key, h.subject)(key)
 }
 
 // shared returns the events in history that also apply to the id at the other end of the link.
@@ -77,7 +77,7 @@ func hasReference(ev *event.Event, references []string) bool {
 // loadedHistory is a rules.LinkedHistory of events in memory.
 type loadedHistory struct {
 	events []backend.RecordedEvent
-	erased func(*event.Event) consent.Time // may be nil
+	erased func(rules.LookupKey) consent.Time // may be nil
 
 	// The events belong to a linked id. These fields hold the link to that id, and its record
 	// before merging with other ids.
@@ -99,11 +99,11 @@ func (h loadedHistory) EventsWith(references []string) []*event.Event {
 	})
 }
 
-func (h loadedHistory) Erased(ev *event.Event) consent.Time {
+func (h loadedHistory) StoredTime(key rules.LookupKey) consent.Time {
 	if h.erased == nil {
 		return 0
 	}
-	return h.erased(ev)
+	return h.erased(key)
 }
 
 func (h loadedHistory) filter(isWanted func(*event.Event) bool) (events []*event.Event) {

@@ -136,18 +136,19 @@ func (d sharedDater) findEarlierRevocations() (isEarlier bool) {
 		other := txn.subject(l.Key)
 		firsts := map[Key]consent.Time{}
 		for _, h := range txn.historyOf(l.Key, other, sharedRevocations...) {
-			hash := txn.state.pseudonyms.hashForm(key, h.event)
+			hash := txn.state.pseudonyms.hashForm(key, rules.LookupKeyOf(h.event))
 			firsts[hash] = earliest(firsts[hash], h.at)
 		}
 
 		for _, h := range candidates {
-			hash := txn.state.pseudonyms.hashForm(key, h.event)
+			lookup := rules.LookupKeyOf(h.event)
+			hash := txn.state.pseudonyms.hashForm(key, lookup)
 
 			// An erased revocation leaves a hash with its time, so check those under both ids too.
 			// Store the linked id's time only if it is earlier than all times known for this
 			// subject.
-			first := earliest(firsts[hash], txn.erasedAt(l.Key, other)(h.event))
-			if first != 0 && first < earliest(h.at, txn.erasedAt(key, s)(h.event)) {
+			first := earliest(firsts[hash], txn.erasedAt(l.Key, other)(lookup))
+			if first != 0 && first < earliest(h.at, txn.erasedAt(key, s)(lookup)) {
 				s.keepEvidence(hash, first, txn.recordedAt)
 				isEarlier = true
 			}
@@ -179,9 +180,9 @@ func (d sharedDater) updateSharedTimes() (isChanged bool) {
 		return false
 	}
 
-	erasedUnderAny := func(ev *event.Event) (first consent.Time) {
+	erasedUnderAny := func(lookup rules.LookupKey) (first consent.Time) {
 		for _, id := range ids {
-			first = earliest(first, txn.erasedAt(id, txn.subject(id))(ev))
+			first = earliest(first, txn.erasedAt(id, txn.subject(id))(lookup))
 		}
 		return first
 	}
@@ -193,16 +194,16 @@ func (d sharedDater) updateSharedTimes() (isChanged bool) {
 	return isChanged
 }
 
-// setSharedTime stores shared.At under a hash of the event shared.Key, to be looked up when the
+// setSharedTime stores shared.At under a hash of shared.Key, to be looked up when the
 // record is rebuilt. It reports whether the time changed.
 func (d sharedDater) setSharedTime(shared rules.SharedTime) bool {
 	txn, key, s := d.txn, d.key, d.subject
-	known := earliest(shared.Key.OccurredAt, txn.erasedAt(key, s)(&shared.Key))
+	known := earliest(shared.OccurredAt, txn.erasedAt(key, s)(shared.Key))
 	if shared.At == known {
 		return false
 	}
 
-	hash := txn.state.pseudonyms.hashForm(key, &shared.Key)
+	hash := txn.state.pseudonyms.hashForm(key, shared.Key)
 	s.keepEvidence(hash, shared.At, txn.recordedAt)
 	return true
 }
@@ -226,7 +227,7 @@ func dateUnlinks(txn *entryTxn) {
 			// If the id's links ended before this unlink, rebuild the record even if the stored
 			// time is unchanged: a restore copies these times without applying them to the record.
 			isChanged := d.setSharedTime(shared)
-			needsRefold = needsRefold || isChanged || shared.At < shared.Key.OccurredAt
+			needsRefold = needsRefold || isChanged || shared.At < shared.OccurredAt
 		}
 
 		if needsRefold {

@@ -276,8 +276,8 @@ func (r linkReference) linkedID(l link, shared rules.Record) rules.LinkedID {
 			history.events = append(history.events, backend.RecordedEvent{Event: e})
 		}
 	}
-	history.erased = func(e *event.Event) (at consent.Time) {
-		r.f.withFoldContext(l.Key, func(in rules.FoldContext) { at = in.Erased(e) })
+	history.erased = func(key rules.LookupKey) (at consent.Time) {
+		r.f.withFoldContext(l.Key, func(in rules.FoldContext) { at = in.StoredTime(key) })
 		return at
 	}
 	return rules.LinkedID{Record: shared, History: history}
