@@ -13,8 +13,7 @@ import (
 // "forms/8812", to a few flags and times. This file builds summaries, and summary_fold.go folds
 // events with them.
 //
-// There are several kinds of entries, distinguished by their keys. Each kind has its own flags,
-// defined below. The flag sets overlap, because the released SummaryFlags type has only eight bits.
+// There are several kinds of entries, distinguished by their keys. Each kind has its own flags.
 // Per-source entries are defined in summary_sources.go.
 
 // SummaryKey identifies an entry of a summary. Callers only compare, hash and store keys.
@@ -27,55 +26,61 @@ type SummaryKey struct {
 
 // SummaryEntry is the value stored under a SummaryKey. It is opaque to callers.
 type SummaryEntry struct {
-	Flags                SummaryFlags
+	Flags                summaryFlags
 	At                   consent.Time
 	ValidFrom, ExpiresAt consent.Time
 }
 
-// SummaryFlags describe the events that contributed to an entry.
-type SummaryFlags uint8
+// summaryFlags describe the events that contributed to an entry.
+type summaryFlags uint32
 
 // has reports whether any of the given flags is set.
-func (s SummaryEntry) has(flags SummaryFlags) bool { return s.Flags&flags != 0 }
+func (s SummaryEntry) has(flags summaryFlags) bool { return s.Flags&flags != 0 }
 
-// Flags of the entry that describes the whole history. Its At field is the time of the newest event
-// for which dependsOnConsents is true.
 const (
-	historyHasConsent    SummaryFlags = 1 << 0
-	historyHasRetraction SummaryFlags = 1 << 2
+	// The history entry describes the whole history. Its At field is the time of the newest event
+	// for which dependsOnConsents is true.
+
+	historyHasConsent summaryFlags = 1 << iota
+	historyHasSeveralConsents
+	historyHasRetraction
 	// historyIsNotPlain is set if the history has a consent with a start or end date, or an event
 	// that isn't a consent, a use or a blocking event.
-	historyIsNotPlain         SummaryFlags = 1 << 6
-	historyHasSeveralConsents SummaryFlags = 1 << 7
-)
+	historyIsNotPlain
 
-// Flags of a submission entry, which tracks the consents with one permission and evidence
-// reference. The entry's At field is their effective time. ValidFrom and ExpiresAt are the
-// narrowest validity dates that they were sent with.
-const (
-	submissionHasConsent SummaryFlags = 1 << 0
+	// A submission entry tracks the consents with one permission and evidence reference. Its At
+	// field is their effective time. ValidFrom and ExpiresAt are the narrowest validity dates that
+	// they were sent with.
+
+	submissionHasConsent
 	// submissionHasUnclearTime is set if a replay can't simply be backdated to the entry's time,
 	// because the consent was imported without a date, or was resent with an explicit time.
-	submissionHasUnclearTime SummaryFlags = 1 << 1
-	submissionHasRetraction  SummaryFlags = 1 << 2 // an event with this reference was retracted
-	submissionIsConfirmed    SummaryFlags = 1 << 3
-	submissionIsNamed        SummaryFlags = 1 << 4 // referenced by a confirmation, proof or use
-	submissionIsInvalid      SummaryFlags = 1 << 5 // the consent was invalid
-)
+	submissionHasUnclearTime
+	submissionHasRetraction // an event with this reference was retracted
+	submissionIsConfirmed
+	submissionIsNamed   // referenced by a confirmation, proof or use
+	submissionIsInvalid // the consent was invalid
 
-// Flags of an evidence entry, which tracks a consent without a reference, a revocation with a
-// reference, or a guardian's authorization. These entries store no times.
-const (
-	evidenceIsSeen      SummaryFlags = 1 << 0
-	evidenceIsRetracted SummaryFlags = 1 << 2 // the original was retracted
-)
+	// An evidence entry tracks a consent without a reference, a revocation with a reference, or a
+	// guardian's authorization. It stores no times.
 
-// Flags of a content entry, which is keyed by an event's content hash. Its At field is the time of
-// the first event with that content.
-const (
-	contentIsSeen      SummaryFlags = 1 << 0
-	contentHasUndated  SummaryFlags = 1 << 1 // an undated event had this content
-	contentIsRetracted SummaryFlags = 1 << 2 // the first event with this content was retracted
+	evidenceIsSeen
+
+	// A content entry is keyed by an event's content hash. Its At field is the time of the first
+	// event with that content.
+
+	contentIsSeen
+	contentHasUndated  // an undated event had this content
+	contentIsRetracted // the first event with this content was retracted
+
+	// A per-source entry covers all events that map to its key. Its At field is the time of the
+	// newest one.
+
+	sourceIsSeen
+	sourceHasRetraction // one of the entry's events was retracted
+	// sourceTimeMayBeReplay is set if the event at SummaryEntry.At may be a replay of an older one.
+	// The source's latest value then can't be read from that event.
+	sourceTimeMayBeReplay
 )
 
 // historyKey returns the key of the entry for the whole history.
@@ -116,7 +121,7 @@ func SummaryKeys(e *event.Event) []SummaryKey {
 	return slices.Concat(keys, sourceKeys(e), dependentKeys(e), []SummaryKey{lastNonLinkKey()})
 }
 
-// entryKeysOf holds an event's evidence and content keys. They are computed once per event, because
+// entryKeys holds an event's evidence and content keys. They are computed once per event, because
 // the content key requires hashing.
 type entryKeys struct {
 	named []SummaryKey // keys derived from the event's evidence
@@ -207,10 +212,8 @@ func (f *foldState) updateSummary(
 			if f.references[key.Reference] {
 				entry.Flags = evidenceIsSeen
 			}
-		case isRetracted && !entry.has(evidenceIsSeen):
-			entry.Flags = evidenceIsSeen | evidenceIsRetracted
 		default:
-			entry.Flags |= evidenceIsSeen
+			entry.Flags = evidenceIsSeen
 		}
 		summary[key] = entry
 	}
@@ -287,7 +290,7 @@ func (f *foldState) nextSubmissionEntry(
 }
 
 // submissionFlags returns the flags that the event sets on its submission's entry.
-func submissionFlags(e *event.Event) SummaryFlags {
+func submissionFlags(e *event.Event) summaryFlags {
 	switch {
 	case e.Kind == event.Confirmed:
 		return submissionIsConfirmed | submissionIsNamed

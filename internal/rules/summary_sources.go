@@ -16,16 +16,6 @@ import (
 // ofSource is a bit in SummaryKey.Kind that marks the per-source entries defined in this file.
 const ofSource event.Kind = 0x80
 
-// Flags of a per-source SummaryEntry. Such an entry covers all events that map to its key, and its
-// At field is the time of the newest one.
-const (
-	sourceIsSeen        SummaryFlags = 1 << 0
-	sourceHasRetraction SummaryFlags = 1 << 2 // one of the entry's events was retracted
-	// sourceTimeMayBeReplay is set if the event at SummaryEntry.At may be a replay of an older one.
-	// The source's latest value then can't be read from that event.
-	sourceTimeMayBeReplay SummaryFlags = 1 << 7
-)
-
 // sourceKeys returns the keys of the per-source entries that the event updates.
 func sourceKeys(e *event.Event) (keys []SummaryKey) {
 	// A source's revocable blocking events, and its revocations without a reference, share the key
