@@ -53,36 +53,34 @@ func TestOfAgeWhereThePersonLives(t *testing.T) {
 	}
 }
 
-// TestAgesWithDates checks the age of consent in two countries at three points in time. The last
-// column is the expected age after the policy is downgraded to FourthRules.
+// TestAgesWithDates checks the age of consent in two countries at three points in time.
 func TestAgesWithDates(t *testing.T) {
 	denmark, norway := [2]byte{'D', 'K'}, [2]byte{'N', 'O'}
 	first := midnightIn(t, "Europe/Copenhagen", event.Date{2024, 1, 1})
 	tests := []struct {
 		name, document, purpose string
 		want                    string // ages before 2024, at its start, and in 2026
-		older                   string
 	}{
 		{"a country", "{by_country: {DK: [13, {age: 15, from: 2024-01-01}]}}", "",
-			"DK 13 15 15, NO 16 16 16", "DK 18, NO 16"},
+			"DK 13 15 15, NO 16 16 16"},
 		{"a country without an age before",
 			"{default: 14, by_country: {DK: {age: 15, from: 2024-01-01}}}", "",
-			"DK 14 15 15, NO 14 14 14", "DK 18, NO 14"},
+			"DK 14 15 15, NO 14 14 14"},
 		{"the default", "{default: [14, {age: 15, from: 2024-01-01}, " +
 			"{age: 13, from: '2025-06-01'}], by_country: {NO: 18}}", "",
-			"DK 14 15 13, NO 18 18 18", "DK 18, NO 18"},
+			"DK 14 15 13, NO 18 18 18"},
 		{"the default without an age before", "{default: {age: 13, from: 2024-01-01}}", "",
-			"DK 16 13 13, NO 16 13 13", "DK 18, NO 18"},
+			"DK 16 13 13, NO 16 13 13"},
 		{"for all", "[13, {age: 15, from: 2024-01-01}]", "",
-			"DK 13 15 15, NO 13 15 15", "DK 18, NO 18"},
+			"DK 13 15 15, NO 13 15 15"},
 		{"for all, without an age before", "{age: 13, from: 2024-01-01}", "",
-			"DK 16 13 13, NO 16 13 13", "DK 18, NO 18"},
+			"DK 16 13 13, NO 16 13 13"},
 		{"a purpose", "{default: 18, by_country: {NO: 13}}", "{default: {age: 0, from: 2024-01-01}}",
-			"DK 18 0 0, NO 13 13 13", "DK 18, NO 13"},
+			"DK 18 0 0, NO 13 13 13"},
 		{"a purpose, after dates of the document", "[13, {age: 15, from: 2024-01-01}]",
-			"{age: 14, from: 2025-01-01}", "DK 13 15 14, NO 13 15 14", "DK 18, NO 18"},
+			"{age: 14, from: 2025-01-01}", "DK 13 15 14, NO 13 15 14"},
 		{"a purpose without dates", "[13, {age: 15, from: 2024-01-01}]", "14",
-			"DK 14 14 14, NO 14 14 14", "DK 14, NO 14"},
+			"DK 14 14 14, NO 14 14 14"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -99,13 +97,6 @@ func TestAgesWithDates(t *testing.T) {
 			}
 			if diff := cmp.Diff(tt.want, ages(denmark)+", "+ages(norway)); diff != "" {
 				t.Errorf("ageOfConsent() mismatch (-want +got):\n%s", diff)
-			}
-			old := *p
-			old.Ages, old.AgesByCountry = nil, nil
-			if old.AgeOfConsentAt(denmark, first) < p.AgeOfConsentAt(denmark, first-1) ||
-				old.AgeOfConsentAt(norway, first) < p.AgeOfConsentAt(norway, first) {
-				t.Errorf("ageOfConsent() is lower without the age schedule, want at least the "+
-					"same age; permission: %+v", old)
 			}
 		})
 	}

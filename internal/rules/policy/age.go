@@ -25,15 +25,12 @@ type AgeFrom struct {
 // AgeOfConsentAt returns the minimum age for consenting without a guardian that was in force in
 // country at the given time. Art. 8(1) GDPR.
 func (p *Permission) AgeOfConsentAt(country [2]byte, at consent.Time) int {
-	// If the country has date-dependent ages, its AgeByCountry entry is only a fallback for older
-	// callers.
-	dated := p.AgesByCountry[country]
-	if age, ok := p.AgeByCountry[country]; ok && dated == nil {
+	if age, ok := p.AgeByCountry[country]; ok {
 		return int(age)
 	}
 
 	// Both lists are sorted newest first. The default ages apply before the country's first date.
-	for _, ages := range [...][]AgeFrom{dated, p.Ages} {
+	for _, ages := range [...][]AgeFrom{p.AgesByCountry[country], p.Ages} {
 		for _, limit := range ages {
 			if at >= limit.From.Reaches(0, country) {
 				return int(limit.Age)
@@ -84,16 +81,14 @@ func (p *PolicyParser) defaultAges(n Node, to *Permission, least uint64) bool {
 		ages = append(ages, inherited...)
 	}
 
+	if len(ages) > 1 {
+		to.Ages, to.AgeOfConsent, to.AnyAge = ages, 0, false
+		return true
+	}
+
 	// A list with one entry is a fixed age. The entry can't have a start date, or the inherited
 	// ages would have been appended above.
-	if len(ages) == 1 {
-		to.Ages = nil
-		to.AgeOfConsent = ages[0].Age
-	} else {
-		// Callers that predate the Ages field see the strictest age.
-		to.Ages = ages
-		to.AgeOfConsent = AdultAge
-	}
+	to.Ages, to.AgeOfConsent = nil, ages[0].Age
 
 	// A zero AgeOfConsent means "use the default", so AnyAge represents an actual age of 0.
 	to.AnyAge = to.AgeOfConsent == 0
@@ -111,12 +106,9 @@ func (p *PolicyParser) countryAges(n Node, to *Permission, least uint64) bool {
 	for country, ages := range all {
 		if len(ages) == 1 && ages[0].From == (event.Date{}) {
 			to.AgeByCountry[country] = ages[0].Age
-			continue
+		} else {
+			dated[country] = ages
 		}
-
-		// Callers that predate the AgesByCountry field see the strictest age.
-		to.AgeByCountry[country] = AdultAge
-		dated[country] = ages
 	}
 
 	to.AgesByCountry = nil

@@ -88,8 +88,8 @@ type Permission struct {
 	AgeOfConsent     uint8  // 0 for the default
 	AnyAge           bool   // there is no minimum age, unless AgeByCountry sets one
 	AgeByCountry     map[[2]byte]uint8
-	// Ages and AgesByCountry hold date-dependent ages of consent, newest first. If they are set,
-	// AgeOfConsent and AgeByCountry are 18, as a safe fallback for older callers.
+	// Ages and AgesByCountry hold date-dependent ages of consent, newest first. Ages takes the
+	// place of AgeOfConsent, and ends with an undated age. A country is in at most one of the maps.
 	Ages          []AgeFrom
 	AgesByCountry map[[2]byte][]AgeFrom
 
