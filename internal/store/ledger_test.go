@@ -238,7 +238,7 @@ func TestNewerValuesReturnErrFormat(t *testing.T) {
 			// The low bits of the first word hold the record format. Raise it beyond the newest
 			// known format.
 			words := []uint64{binary.LittleEndian.Uint64(value[recordChecksumBytes:]) +
-				version.NewestFold + 1}
+				uint64(version.NewestFold) + 1}
 			for rest := value[recordChecksumBytes+8:]; len(rest) > 0; rest = rest[8:] {
 				words = append(words, binary.LittleEndian.Uint64(rest))
 			}
