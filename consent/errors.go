@@ -98,9 +98,9 @@ var (
 	// ErrBackup is returned for a file that isn't a complete, unaltered backup, or that can't be
 	// restored here. The wrapping error gives the reason.
 	ErrBackup = errors.New("invalid backup")
+	// ErrTooManyNames is returned for a write or a policy that would give a tenant more than 65,535
+	// distinct names.
+	ErrTooManyNames = errors.New("the tenant has reached its limit of permission, purpose and " +
+		"channel names: use existing names, or move its people to another tenant with 'consentd " +
+		"subject export' and 'consentd import --tenant NEW'")
 )
-
-// ErrTooManyNames is returned when a tenant has run out of NameIDs.
-var ErrTooManyNames = errors.New("the tenant has reached its limit of permission, purpose and " +
-	"channel names: use existing names, or move its people to another tenant with 'consentd " +
-	"subject export' and 'consentd import --tenant NEW'")

@@ -57,10 +57,3 @@ func ParseRevision(token string) (Revision, error) {
 	}
 	return Revision{binary.BigEndian.Uint64(raw[1:]), binary.BigEndian.Uint64(raw[9:])}, nil
 }
-
-// Consistency specifies how fresh the state used for a read must be. The zero value reads the local
-// state, within the staleness bound, and has the lowest latency.
-type Consistency struct {
-	AtLeast Revision // minimum revision to read at; zero for any
-	Full    bool     // the state includes every write acknowledged before the request
-}

@@ -13,7 +13,7 @@ import (
 func TestMayAskFrom(t *testing.T) {
 	const permission, term = "newsletter/email", 30 * genDay
 	now := onDay(20)
-	minor := event.Date{2012, 1, 1}
+	minor := dateOf(2012, 1, 1)
 	for name, tt := range map[string]struct {
 		history []event.Event
 		want    consent.Time

@@ -7,6 +7,16 @@ import (
 	"github.com/consentd/consentd/internal/rules/event"
 )
 
+// This file corrects opt-outs for clock skew. Anna subscribes, and unsubscribes a minute later
+// through a system whose clock is two minutes behind. The opt-out must still win. So it cancels
+// consents that arrived shortly before it, even if their timestamps are later.
+//
+// This also applies to a consent under an id that is already linked when the opt-out arrives. The
+// opt-out is stored with the consent's timestamp, so resending the consent can't override it, even
+// after an erasure or undo. The timestamp that the caller sent is kept too (see SentAt). It
+// determines which linked ids the opt-out applies to, and which consents it cancels under ids that
+// are linked later.
+
 // mayFollow reports whether an opt-out that arrived after a consent is treated as the later event.
 // The consent must be within MaxClockSkew of both the opt-out's timestamp and its arrival.
 func mayFollow(sent, arrival, consented consent.Time) bool {

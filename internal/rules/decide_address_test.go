@@ -228,7 +228,7 @@ func TestOptOutOutlivesItsChannel(t *testing.T) {
 			}
 			p, r := after.Permission(tt.permission), FoldHistory(tt.history, c)
 			near, err := parsed(t, text+"}").BindTo(2,
-				map[string]policy.Binding{p.Name: {p.ID, p.PurposeID, p.ChannelID}, "tips/web": {1, 2, 3}})
+				map[string]policy.Binding{p.Name: {ID: p.ID, PurposeID: p.PurposeID, ChannelID: p.ChannelID}, "tips/web": {ID: 1, PurposeID: 2, ChannelID: 3}})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -130,7 +130,7 @@ func customerCases() []conditionCase {
 			bought(eventOn(event.Withdrawn, 2, "news/mail")), hasLeft},
 		{"a consent to this purpose since", club,
 			bought(eventOn(event.Withdrawn, 2, newsletter), grantOn(3, club),
-				attributesOn(26, event.Attributes{LastSale: &event.Date{2024, 3, 24}})), allowed},
+				attributesOn(26, event.Attributes{LastSale: new(dateOf(2024, 3, 24))})), allowed},
 		{"an objection to all lifted after a withdrawal", newsletter,
 			bought(eventOn(event.Withdrawn, 2, newsletter), liftOn(3)), "WITHDRAWN consent"},
 		{"an import without proof after the end of a void consent", newsletter,
@@ -180,9 +180,9 @@ func customerCases() []conditionCase {
 			bought(attributesOn(25, event.Attributes{AddressFromSale: &isTrue})),
 			"EXISTING_CUSTOMER_CONDITIONS existing_customer"},
 		{"the day of a sale", club, bought(attributesOn(26,
-			event.Attributes{LastSale: &event.Date{2024, 3, 24}})), allowed},
+			event.Attributes{LastSale: new(dateOf(2024, 3, 24))})), allowed},
 		{"a late entry of an old sale", club,
-			bought(attributesOn(26, event.Attributes{LastSale: &event.Date{2024, 3, 2}})),
+			bought(attributesOn(26, event.Attributes{LastSale: new(dateOf(2024, 3, 2))})),
 			"EXISTING_CUSTOMER_CONDITIONS existing_customer"},
 		{"a sale whose day was forgotten", club,
 			bought(attributesOn(26, event.Attributes{LastSale: &event.Date{}})),
@@ -242,7 +242,7 @@ func marketingCases() []conditionCase {
 func scopeCases() []conditionCase {
 	const catalogue, games = "catalogue/post", "games"
 	isTrue, isFalse := true, false
-	child := attributesOn(1, event.Attributes{BirthDate: &event.Date{2012, 5, 4}})
+	child := attributesOn(1, event.Attributes{BirthDate: new(dateOf(2012, 5, 4))})
 	guardian := func(day int, answer *bool, permissions ...string) event.Event {
 		e := attributesOn(day, event.Attributes{GuardianAuthorised: answer})
 		e.Scope.Permissions = permissions
@@ -297,7 +297,7 @@ func scopeCases() []conditionCase {
 			[]event.Event{guardian(1, &isFalse), guardian(2, &isTrue), eventOn(event.Erased, 3), grantOn(4, games)},
 			given},
 		{"refused as a child, consented as an adult", games,
-			[]event.Event{attributesOn(1, event.Attributes{BirthDate: &event.Date{2006, 3, 10}}),
+			[]event.Event{attributesOn(1, event.Attributes{BirthDate: new(dateOf(2006, 3, 10))}),
 				guardian(2, &isFalse), grantOn(12, games)}, given},
 		{"no longer authorised", games, []event.Event{child, grantOn(2, games), guardian(3, &isTrue),
 			guardian(4, &isFalse)}, minor},
@@ -394,7 +394,7 @@ func TestExpandedFacts(t *testing.T) {
 		attributesOn(2, customer), named}, w.c).Expand(w.c.Names)
 	sale := d.Attributes.LastSale
 	if d.AuthorisedUntil != onDay(1) || !slices.Equal(d.Authorised, []string{"games"}) ||
-		sale == nil || *sale != (event.Date{2024, 3, 3}) {
+		sale == nil || *sale != (dateOf(2024, 3, 3)) {
 		t.Errorf("Expand() has AuthorisedUntil %v, Authorised %v, LastSale %v, want day 1, "+
 			"[games], 2024-03-03", d.AuthorisedUntil, d.Authorised, sale)
 	}
@@ -427,10 +427,10 @@ func TestAgeOfConsent(t *testing.T) {
 		born event.Date
 		want consent.Reason
 	}{
-		{0, event.Date{2008, 3, 3}, consent.ReasonConsent},
-		{0, event.Date{2008, 3, 4}, consent.ReasonMinorNoGuardian},
-		{13, event.Date{2011, 3, 3}, consent.ReasonConsent},
-		{13, event.Date{2011, 3, 4}, consent.ReasonMinorNoGuardian},
+		{0, dateOf(2008, 3, 3), consent.ReasonConsent},
+		{0, dateOf(2008, 3, 4), consent.ReasonMinorNoGuardian},
+		{13, dateOf(2011, 3, 3), consent.ReasonConsent},
+		{13, dateOf(2011, 3, 4), consent.ReasonMinorNoGuardian},
 	} {
 		p := genBound("crm")
 		p.Bases, p.AgeOfConsent = []consent.Basis{consent.BasisConsent}, tt.age
@@ -485,7 +485,7 @@ func TestSaleNeedsItsDay(t *testing.T) {
 		"customer_for: 10d, channels: {email: }}}"
 	bought, stamped, undated := attributesOn(2, customer), attributesOn(3, customer), attributesOn(3, customer)
 	stamped.Stamped, undated.Undated = true, true
-	sale := attributesOn(4, event.Attributes{LastSale: &event.Date{2024, 3, 4}})
+	sale := attributesOn(4, event.Attributes{LastSale: new(dateOf(2024, 3, 4))})
 	sale.Stamped = true
 	for _, tt := range []struct {
 		name          string

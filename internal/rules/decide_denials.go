@@ -246,7 +246,7 @@ func (eval *evaluation) objectionApplies(basis consent.Basis) bool {
 // permission or its purpose, or zero. A blanket revocation doesn't lift a withdrawal, because it
 // doesn't show that the person wants this permission again.
 func (eval *evaluation) lastLifted(kind MarkKind) consent.Time {
-	return eval.record.lastLifted(kind, policy.ScopeID{eval.permission.ID, eval.permission.PurposeID})
+	return eval.record.lastLifted(kind, policy.ScopeID{ID: eval.permission.ID, PurposeID: eval.permission.PurposeID})
 }
 
 // liftedBy maps each kind of blocking event to the kinds of revocation that lift it.

@@ -92,7 +92,7 @@ func foldAsArrived(history []event.Event) Record {
 
 func drawDenial(t *rapid.T, s scenario) event.Event {
 	denials := []event.Kind{event.Granted}
-	for kind := range event.Kind(len(event.Kinds)) {
+	for kind := event.Granted; kind <= event.Unlinked; kind++ {
 		if kind.IsDenial() {
 			denials = append(denials, kind)
 		}
@@ -105,7 +105,7 @@ func drawDenial(t *rapid.T, s scenario) event.Event {
 	case denial.Kind == event.Granted:
 		denial.Scope.Permissions = []string{s.p.Name}
 		denial.Evidence.Method = event.MethodPreTicked
-	case denial.Kind.Scope() == event.ScopeAny:
+	case !coversWholePerson(denial.Kind):
 		denial.Scope = drawScope(t, s.p)
 	}
 	if denial.Kind == event.Objected {

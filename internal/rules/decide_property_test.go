@@ -1,6 +1,7 @@
 package rules
 
 import (
+	"crypto/sha256"
 	"slices"
 	"strings"
 	"testing"
@@ -356,7 +357,7 @@ func drawSenders(t *rapid.T, history []event.Event) {
 			e.Evidence.Source = rapid.SampledFrom([]string{"crm", "crm", ""}).Draw(t, "source")
 		}
 		if e.Kind == event.Granted && e.Evidence.Reference == "" && rapid.Bool().Draw(t, "notice hash") {
-			e.Evidence.NoticeHash = strings.Repeat("h", event.HashBytes)
+			e.Evidence.NoticeHash = strings.Repeat("h", sha256.Size)
 		}
 		if e.Kind == event.AttributesSet && rapid.Bool().Draw(t, "verbatim") {
 			e.Stamped, e.Verbatim = true, true

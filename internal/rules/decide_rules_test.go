@@ -255,11 +255,11 @@ func ruleCases() []ruleCase {
 			[]event.Event{attributesOn(1, born(2009, 1, 1)), grantOn(28, offer)}, Question{}, 0,
 			"MINOR_NO_GUARDIAN consent", 0},
 		{"11", "under 16, a guardian authorised it", offer, []event.Event{
-			attributesOn(1, event.Attributes{BirthDate: &event.Date{2009, 1, 1}}), grantOn(28, offer),
+			attributesOn(1, event.Attributes{BirthDate: new(dateOf(2009, 1, 1))}), grantOn(28, offer),
 			attributesOn(29, event.Attributes{GuardianAuthorised: &isTrue}),
 		}, Question{}, 0, "CONSENT consent", onDay(33) + 1},
 		{"11", "15 in Austria", offer, []event.Event{
-			attributesOn(1, event.Attributes{BirthDate: &event.Date{2009, 1, 1}, Country: new("AT")}),
+			attributesOn(1, event.Attributes{BirthDate: new(dateOf(2009, 1, 1)), Country: new("AT")}),
 			grantOn(28, offer),
 		}, Question{}, 0, "CONSENT consent", onDay(33) + 1},
 		{"11", "16 by now, but not when it was given", "mixed", []event.Event{
@@ -271,16 +271,16 @@ func ruleCases() []ruleCase {
 		{"11", "a child who hasn't answered", "mixed", []event.Event{attributesOn(1, born(2012, 1, 1)),
 			eventOn(event.Requested, 2, "mixed")}, Question{}, 0, "PENDING consent", 0},
 		{"11", "a contract, and a child's consent to the same", "delivery", []event.Event{
-			attributesOn(1, event.Attributes{BirthDate: &event.Date{2012, 1, 1}, ContractActive: &isTrue}),
+			attributesOn(1, event.Attributes{BirthDate: new(dateOf(2012, 1, 1)), ContractActive: &isTrue}),
 			grantOn(2, "delivery"),
 		}, Question{}, 0, "CONTRACT contract", 0},
 		{"12", "letters to a minor", "newsletter/post", []event.Event{
-			attributesOn(1, event.Attributes{BirthDate: &event.Date{2006, 12, 24},
+			attributesOn(1, event.Attributes{BirthDate: new(dateOf(2006, 12, 24)),
 				Relationship: event.RelationshipCustomer}),
 		}, Question{}, 0, "MINOR_PROTECTED legitimate_interest",
 			consent.TimeOf(time.Date(2024, 12, 24, 0, 0, 0, 0, time.UTC))},
 		{"12", "born on 29 February, of age on 1 March", "newsletter/post", []event.Event{
-			attributesOn(1, event.Attributes{BirthDate: &event.Date{2008, 2, 29},
+			attributesOn(1, event.Attributes{BirthDate: new(dateOf(2008, 2, 29)),
 				Relationship: event.RelationshipCustomer}),
 		}, Question{}, 0, "MINOR_PROTECTED legitimate_interest",
 			consent.TimeOf(time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC))},

@@ -1,10 +1,9 @@
-// Package consent implements the decision rules of consentd. It parses policies, folds a person's
-// events into a compact record, and decides from a policy, a record and a time whether a use of the
-// person's data is allowed.
+// Package rules implements the decision rules of consentd. It folds a person's events into a
+// compact record, and decides from a policy, a record and a time whether a use of the person's data
+// is allowed.
 //
-// Applications call package client, and need only a few declarations from here: [Decision] with its
-// [Reason] and [Obligations], [Revision], and errors such as [ErrStale], [ErrOverloaded] and
-// [ErrOutcomeUnknown]. The rest is for consentd's servers and caches.
+// Its inputs come from three packages below it: version numbers the rules, event defines events,
+// and policy parses policies. Its results use the vocabulary of package consent.
 //
 // Every replica runs this code on the same input, so it must be deterministic. The package doesn't
 // perform I/O, read the clock, start goroutines or log. The caller supplies times and histories,
@@ -12,39 +11,39 @@
 //
 //	document ─ParsePolicy─▶ Policy ─Bind─▶ bound Policy ─┐
 //	                                                     ├─Decide, Explain─▶ Decision
-//	event ─ValidateEvent─▶ Event ─Fold─▶ Record ─────────┘
+//	event ─Validate─▶ Event ─Fold─▶ Record ──────────────┘
 //
 // # Usage
 //
-// First, parse a policy, and bind it to a tenant's [Names]. Records store interned ids ([NameID])
-// instead of names such as "newsletter/email", and [Policy.Bind] assigns them. These snippets omit
+// First, parse a policy, and bind it to a tenant's [event.Names]. Records store interned ids ([event.NameID])
+// instead of names such as "newsletter/email", and [policy.Policy.Bind] assigns them. These snippets omit
 // error handling. The package example runs the same steps.
 //
-//	policy, err := rules.ParsePolicy(document)
-//	policy, names, err := policy.Bind(1, nil)
+//	pol, err := rules.ParsePolicy(document)
+//	pol, names, err := pol.Bind(1, nil)
 //
 // Second, fold each event into the record of its id. An id without events has a nil [Record].
 // Before folding, validate the event, assign its time, and intern its names:
 //
-//	err := event.Validate(event)
-//	event = event.Clamped(now)
-//	names, err = names.AddScope(event.Scope)
+//	err := event.Validate(ev)
+//	ev = ev.Clamped(now)
+//	names, err = names.AddScope(ev.Scope)
 //	c := rules.FoldContext{Names: names}
 //
 //	keep := true
-//	if event.DependsOnHistory(record) {
-//		record, effect, keep = rules.FoldLate(record, history, event, c)
+//	if rules.DependsOnHistory(&ev, record) {
+//		record, effect, keep = rules.FoldLate(record, history, ev, c)
 //	} else {
-//		record, effect = rules.Fold(record, event, c)
+//		record, effect = rules.Fold(record, ev, c)
 //	}
 //	if keep {
-//		history = append(history, event)
+//		history = append(history, ev)
 //	}
 //
 // Third, decide. [Decide] reads only the record, and doesn't allocate. [Explain] evaluates the same
 // rules, and also returns each rule that denies, with a remedy.
 //
-//	permission := policy.Permission("newsletter/email")
+//	permission := pol.Permission("newsletter/email")
 //	decision := rules.Decide(permission, record, rules.Question{}, now)
 //
 // Store histories and records, but never a decision. A new policy or the passing of time may change
@@ -91,7 +90,7 @@
 // reference.
 //
 // The original may have been removed from the history, for example by an erasure. The caller then
-// stores its time under a hash of its key, and the fold looks it up through [FoldContext].
+// stores its time under a hash of its key, and the fold looks it up by its [LookupKey].
 //
 // # Several ids of a person
 //
@@ -111,10 +110,10 @@
 //
 //  1. The zero value of every type denies or means none. An unknown state, basis or rule allows
 //     nothing.
-//  2. [Policy] and [Names] are immutable, so they are read without locks.
+//  2. [policy.Policy] and [event.Names] are immutable, so they are read without locks.
 //  3. A number in Names never changes its meaning, because records refer to it.
 //  4. A document that was accepted once is accepted by every later version, with the same meaning.
-//     New keys and stricter checks belong to newer [Rules].
+//     New keys and stricter checks belong to newer [version.Rules].
 //  5. Invalid input ends in an error, never in a panic. Each decoder has a fuzz target.
 //  6. Adding a blocking event never turns DENY into ALLOW, in any order of arrival.
 //     TestDenialNeverAllows lists four exceptions. The fifth is that, after an opt-out, the next
@@ -126,7 +125,7 @@
 //
 // # Versions
 //
-// [Rules] is the version of the fold, and each record stores the version that folded it.
+// [version.Rules] is the version of the fold, and each record stores the version that folded it.
 //
 // # Terms
 //
@@ -152,10 +151,8 @@
 //
 // # Reading the source
 //
-// kinds.go defines the properties of each event kind, and scope.go determines which permissions an
-// event applies to. The other files build on these two, and are grouped by prefix:
+// Read package event first. The files of this package are grouped by prefix:
 //
-//	policy*    parsing and checking a policy
 //	decide*    the decision table; begin with decide.go and decide_rules.go
 //	explain*   the same table, with texts and remedies
 //	record*    the layout of a record (record_layout.go), and the merge (record_denials.go)

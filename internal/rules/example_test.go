@@ -160,17 +160,23 @@ func ExampleFold() {
 	// true 3 words
 }
 
-func ExampleValidateEvent() {
-	fmt.Println(event.Validate(event.Event{Kind: event.Granted}))
-	fmt.Println(event.Validate(event.Event{Kind: event.Withdrawn}))
+func ExampleParsePolicy() {
+	p, err := rules.ParsePolicy([]byte(`
+purposes:
+  newsletter:
+    direct_marketing: true
+    channels:
+      email: {bases: [consent, existing_customer], double_opt_in: true}
+      post:  {bases: [legitimate_interest], assessment: LIA-2026-01, notice_at_collection: true}
+`))
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	for i := range p.Permissions {
+		fmt.Println(p.Permissions[i].Name, "rests first on", p.Permissions[i].Bases[0])
+	}
 	// Output:
-	// scope.permissions: granted requires at least one permission: set scope.permissions
-	// <nil>
-}
-
-func ExampleAppendEvent() {
-	data := event.AppendEvent(nil, event.Event{Kind: event.Erased, OccurredAt: 10})
-	e, err := event.DecodeEvent(data)
-	fmt.Println(len(data), "bytes:", e.Kind, "at", e.OccurredAt, err)
-	// Output: 4 bytes: erased at 1970-01-01T00:00:00.01Z <nil>
+	// newsletter/email rests first on consent
+	// newsletter/post rests first on legitimate_interest
 }

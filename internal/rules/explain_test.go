@@ -290,7 +290,7 @@ func TestExplainTexts(t *testing.T) {
 	}
 }
 
-var update = flag.Bool("update", false, "rewrite docs/decisions.md and testdata/policy_faults.txt")
+var update = flag.Bool("update", false, "rewrite docs/decisions.md")
 
 // TestRowsAreDocumented checks that the reason tables in docs/decisions.md list the condition and
 // legal source of every decision table row. The -update flag regenerates them. Entries with the
@@ -323,7 +323,7 @@ func TestRowsAreDocumented(t *testing.T) {
 	if text := diff.Diff(want, string(document)); *update {
 		err = os.WriteFile(path, []byte(want), 0o600)
 	} else if text != "" {
-		t.Errorf("docs/decisions.md is out of date; run go test ./consent -run %s -update (-want "+
+		t.Errorf("docs/decisions.md is out of date; run go test ./internal/rules -run %s -update (-want "+
 			"+got):\n%s", t.Name(), text)
 	}
 	if err != nil {
@@ -395,5 +395,28 @@ func TestDecidingOmitsRedundantEvents(t *testing.T) {
 	})
 	if len(got) != 1 || got[0].Kind != event.Requested {
 		t.Errorf("Deciding() = %+v, want only the Requested event", got)
+	}
+}
+
+// TestExplainUnregisteredVendor checks that the explanation mentions the vendor registration. In
+// this case the consent string is valid, and the CMP needs no fix.
+func TestExplainUnregisteredVendor(t *testing.T) {
+	p, err := ParsePolicy([]byte(`
+tcf: {vendor: 755, consent: [1, 3, 4], vendors: {2: {consent: [1]}}}
+purposes: {ads: {bases: [consent], tcf: [1, 3, 4]}}
+`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if p, _, err = p.Bind(1, nil); err != nil {
+		t.Fatal(err)
+	}
+
+	signal := Signal{Kind: SignalInvalid, Why: "vendor 2 isn't registered for purpose 3"}
+	failed := Explain(p.Permission("ads"), nil, Question{Signal: signal}, 1).Failed[0]
+	if !strings.Contains(failed.Summary, "vendor") ||
+		!strings.Contains(failed.Advice, "allowed vendors") {
+		t.Errorf("Explain() summary = %q, advice = %q, want them to contain \"vendor\" and "+
+			"\"allowed vendors\"", failed.Summary, failed.Advice)
 	}
 }

@@ -17,13 +17,18 @@ type fixture struct {
 	c      FoldContext
 }
 
-func newFixture(tb testing.TB, document string) fixture {
+func parsed(tb testing.TB, document string) *policy.Policy {
 	tb.Helper()
 	p, err := ParsePolicy([]byte(document))
 	if err != nil {
 		tb.Fatal(err)
 	}
-	bound, names, err := p.Bind(7, nil)
+	return p
+}
+
+func newFixture(tb testing.TB, document string) fixture {
+	tb.Helper()
+	bound, names, err := parsed(tb, document).Bind(7, nil)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -68,12 +73,16 @@ func attributesOn(n int, a event.Attributes) event.Event {
 func soldOn(day, reported int) event.Event {
 	at := onDay(day).Std()
 	return attributesOn(reported, event.Attributes{
-		LastSale: &event.Date{uint16(at.Year()), uint8(at.Month()), uint8(at.Day())},
+		LastSale: new(dateOf(uint16(at.Year()), uint8(at.Month()), uint8(at.Day()))),
 	})
 }
 
+func dateOf(year uint16, month, day uint8) event.Date {
+	return event.Date{Year: year, Month: month, Day: day}
+}
+
 func born(year uint16, month, dayOfMonth uint8) event.Attributes {
-	return event.Attributes{BirthDate: &event.Date{year, month, dayOfMonth}}
+	return event.Attributes{BirthDate: new(dateOf(year, month, dayOfMonth))}
 }
 
 func objectionOn(n int, kind event.ObjectionKind, permissions ...string) event.Event {

@@ -409,7 +409,7 @@ func (f *foldState) applyAt(ev *event.Event, m timelineStep) event.Effect {
 	}
 
 	if m.replay != nil {
-		dated.Attributes.Omit(m.omitted)
+		omitFields(&dated.Attributes, m.omitted)
 		f.omitsAttributes = f.omitOldAttributes(&dated, m.replay)
 	}
 	if !m.termsOnly {

@@ -411,7 +411,7 @@ func statedSaleDay(ev *event.Event) consent.Time {
 // attributeKeys returns the replay-detection keys of the event's attributes. An attribute with a
 // reference also gets a key without it, because resending it with no reference is a replay too.
 func attributeKeys(e *event.Event) (keys []LookupKey) {
-	for field := range e.Attributes.Fields().Each {
+	for field := range presentFields(&e.Attributes).each {
 		keys = append(keys, attributeKey(e, field, ""))
 		if e.Evidence.Reference != "" {
 			keys = append(keys, attributeKey(e, field, e.Evidence.Reference))
@@ -427,72 +427,72 @@ func (f *foldState) omitOldAttributes(ev *event.Event, replay *attributeReplay) 
 	recorded := f.record.currentAttributes()
 	sent := &ev.Attributes
 
-	var old event.AttributeFields
-	for field := range sent.Fields().Each {
+	var old attributeFields
+	for field := range presentFields(sent).each {
 		if f.isOldAttribute(ev, field, replay, &recorded) {
-			old.Add(field)
-			isSuperseded = isSuperseded || recorded.Value(field) != sent.Value(field)
+			old.add(field)
+			isSuperseded = isSuperseded || fieldValue(&recorded, field) != fieldValue(sent, field)
 		}
 	}
 
-	sent.Omit(old)
+	omitFields(sent, old)
 	return isSuperseded
 }
 
 // isOldAttribute reports whether an attribute must be ignored because it may be stale data that is
 // being resent. It applies to events without an explicit time.
 func (f *foldState) isOldAttribute(
-	ev *event.Event, field event.AttributeField, replay *attributeReplay, recorded *event.Attributes,
+	ev *event.Event, field attributeField, replay *attributeReplay, recorded *event.Attributes,
 ) bool {
 	sent := &ev.Attributes
-	overwrites := recorded.Value(field) != 0 && recorded.Value(field) != sent.Value(field)
+	overwrites := fieldValue(recorded, field) != 0 && fieldValue(recorded, field) != fieldValue(sent, field)
 
 	switch {
-	case sent.Limits(field, recorded):
+	case onlyLimits(sent, field, recorded):
 		// An attribute that takes permissions away always applies.
 		return false
-	case replay.replayed.Has(field):
+	case replay.replayed.has(field):
 		// The source system is resending its last value, so ignore it. The exception is a contract
 		// attribute that was ignored earlier as a possible replay of erased data. It is accepted if
 		// it now comes with a sale made since the erasure.
-		wasDropped := field == event.FieldContract && recorded.Value(field) == 0 && f.mayBeErased(field)
-		isNewSale := !replay.replayed.Has(event.FieldLastSale) && f.hasSaleSinceErasure(ev)
+		wasDropped := field == fieldContract && fieldValue(recorded, field) == 0 && f.mayBeErased(field)
+		isNewSale := !replay.replayed.has(fieldLastSale) && f.hasSaleSinceErasure(ev)
 		return !wasDropped || !isNewSale
 	case !overwrites:
 		// Apply the value, because it doesn't conflict with a recorded one. The cases below handle
 		// only conflicts.
 		return false
-	case replay.weak.Has(field):
+	case replay.weak.has(field):
 		// The same value was sent before and then retracted. It may fill an empty field, but here
 		// it would overwrite another value, so ignore it.
 		return true
 	case !ev.Verbatim:
 		// Apply the value. The event was written by an earlier release, which stripped replayed
-		// attributes on arrival (see MayOmit).
+		// attributes on arrival (see mayOmit).
 		return false
-	case replay.unnamed.Has(field) && f.mayBeErased(field):
+	case replay.unnamed.has(field) && f.mayBeErased(field):
 		// The history doesn't show this source sending the field before, but that event may have
 		// been erased. Assume a replay, unless the event reports a sale made since the erasure.
 		return !f.hasSaleSinceErasure(ev)
 	default:
 		// The source hasn't sent this value before, so it overwrites the recorded one. The
 		// exception is LastSale, where the latest date wins regardless of event order.
-		return field == event.FieldLastSale && f.hasLaterSale(sent, recorded)
+		return field == fieldLastSale && f.hasLaterSale(sent, recorded)
 	}
 }
 
 // mayBeErased reports whether the field must be treated as a possible replay of an erased event. A
 // retracted erasure is included, because retracting it doesn't restore the events.
-func (f *foldState) mayBeErased(field event.AttributeField) bool {
+func (f *foldState) mayBeErased(field attributeField) bool {
 	erasedAt := max(f.record.ErasedAt(), f.record.subjectTime(erasureRetracted))
 	switch {
 	case erasedAt == 0:
 		return false
-	case field == event.FieldCountry:
+	case field == fieldCountry:
 		// Never ignore a country as a possible replay, because the person may have moved to one
 		// with stricter laws.
 		return false
-	case field == event.FieldLastSale:
+	case field == fieldLastSale:
 		// The latest sale date wins, so a replay is harmless.
 		return false
 	default:
@@ -506,5 +506,5 @@ func (f *foldState) mayBeErased(field event.AttributeField) bool {
 func (f *foldState) hasLaterSale(sent, recorded *event.Attributes) bool {
 	isAssumed := consent.Time(f.record.fact(factLastSale, 0))&saleDayBits == saleDayAssumed
 	isRemoval := *sent.LastSale == event.Date{}
-	return !isAssumed && !isRemoval && sent.Value(event.FieldLastSale) < recorded.Value(event.FieldLastSale)
+	return !isAssumed && !isRemoval && fieldValue(sent, fieldLastSale) < fieldValue(recorded, fieldLastSale)
 }

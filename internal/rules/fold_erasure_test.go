@@ -53,11 +53,10 @@ func TestKeepProofFor(t *testing.T) {
 		"emails only":  {3 * year, policy.ProofNotKept, []consent.Time{20 + 3*year, 0, 20 + 3*year}},
 		"a short time": {0, year, []consent.Time{0, 10 + year, 0}},
 	} {
-		pol := &policy.Policy{Permissions: []policy.Permission{
+		pol := boundPolicy(t, []policy.Permission{
 			{Name: email, Kind: event.KindEmail, DirectMarketing: true, KeepProofFor: tt.email},
 			{Name: phone, Kind: event.KindPhone, DirectMarketing: true, KeepProofFor: tt.phone},
-		}}
-		pol.Index()
+		})
 		for i, effect := range ErasureEffects(history, globalEvent(30, event.Erased), pol) {
 			if effect.RetainedUntil != tt.want[i] {
 				t.Errorf("%s: ErasureEffects()[%d].RetainedUntil = %s, want %s",
@@ -95,12 +94,11 @@ func TestErasureEffects(t *testing.T) {
 			event.Scope{Permissions: []string{"support/phone"}}),
 	}
 	erasure := globalEvent(day("2024-01-01"), event.Erased)
-	pol := &policy.Policy{
-		Permissions: []policy.Permission{{Name: phone, Kind: event.KindPhone, DirectMarketing: true},
-			{Name: email, Kind: event.KindEmail, DirectMarketing: true},
-			{Name: "support/phone", Kind: event.KindPhone}},
-	}
-	pol.Index()
+	pol := boundPolicy(t, []policy.Permission{
+		{Name: phone, Kind: event.KindPhone, DirectMarketing: true},
+		{Name: email, Kind: event.KindEmail, DirectMarketing: true},
+		{Name: "support/phone", Kind: event.KindPhone},
+	})
 	want := []ErasureEffect{
 		{RetainedUntil: day("2028-05-01")}, {RetainedUntil: day("2026-05-01")},
 		{RetainedUntil: day("2028-05-01")}, {}, {}, {Folded: true}, {Folded: true}, {Folded: true},
@@ -146,4 +144,19 @@ func TestReplayedRelationshipAfterErasure(t *testing.T) {
 			t.Errorf("Decide() after events %+v = %+v, want %s", later, d, want)
 		}
 	}
+}
+
+// boundPolicy returns a policy with the given permissions, each of which must have a channel.
+func boundPolicy(t *testing.T, permissions []policy.Permission) *policy.Policy {
+	t.Helper()
+	for i := range permissions {
+		p := &permissions[i]
+		p.Purpose, p.Channel = event.SplitPermission(p.Name)
+	}
+
+	bound, _, err := (&policy.Policy{Permissions: permissions}).Bind(1, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return bound
 }

@@ -13,7 +13,7 @@ func TestGuardianRefusalIsFound(t *testing.T) {
 	const permission = "newsletter/email"
 	no, yes := new(bool), new(bool)
 	*yes = true
-	child, adult := event.Date{2015, 1, 1}, event.Date{1950, 1, 1}
+	child, adult := dateOf(2015, 1, 1), dateOf(1950, 1, 1)
 	said := func(day int, answer *bool, born *event.Date) event.Event {
 		return attributesOn(day, event.Attributes{GuardianAuthorised: answer, BirthDate: born})
 	}
@@ -124,7 +124,7 @@ func TestImportAfterChildsConsent(t *testing.T) {
 func TestGuardianRefusalSurvivesRestore(t *testing.T) {
 	first := attributesOn(1, event.Attributes{GuardianAuthorised: new(bool)})
 	backup := []event.Event{first, retractionOf(onDay(2), first)}
-	second := attributesOn(1, event.Attributes{GuardianAuthorised: new(bool), BirthDate: &event.Date{1950, 1, 1}})
+	second := attributesOn(1, event.Attributes{GuardianAuthorised: new(bool), BirthDate: new(dateOf(1950, 1, 1))})
 	restored := backup
 	for _, s := range Survivors(append(backup[:2:2], second), nil) {
 		if s.Of == 2 {
@@ -141,7 +141,7 @@ func TestGuardianRefusalSurvivesRestore(t *testing.T) {
 // authorisation survives the erasure only if it is an exception to a refusal of all permissions.
 func TestGuardianAllowsOnePermission(t *testing.T) {
 	const permission, other = "newsletter/email", "ads/email"
-	yes, child := true, event.Date{2015, 1, 1}
+	yes, child := true, dateOf(2015, 1, 1)
 	said := func(day int, answer *bool, permissions ...string) event.Event {
 		e := attributesOn(day, event.Attributes{GuardianAuthorised: answer})
 		e.Scope.Permissions = permissions

@@ -97,8 +97,8 @@ func statementKey(e *event.Event) LookupKey {
 }
 
 // attributeKey returns the key of one attribute value. reference is the event's reference, or "".
-func attributeKey(e *event.Event, field event.AttributeField, reference string) LookupKey {
-	numbers := [2]int64{int64(field), int64(e.Attributes.Value(field))}
+func attributeKey(e *event.Event, field attributeField, reference string) LookupKey {
+	numbers := [2]int64{int64(field), int64(fieldValue(&e.Attributes, field))}
 	return encodeKey(e.Kind, numbers, scopeText(&e.Scope), e.Evidence.Source, reference)
 }
 

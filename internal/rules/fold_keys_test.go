@@ -21,7 +21,7 @@ func TestKeyEncodings(t *testing.T) {
 	theConsent, revocation := fromCRM(event.Granted, "r"), fromCRM(event.ObjectionLifted, "")
 	proof, bareProof := fromCRM(event.EvidenceAdded, "r"), fromCRM(event.EvidenceAdded, "")
 	sale := fromCRM(event.AttributesSet, "")
-	sale.Attributes.LastSale = &event.Date{1970, 1, 2}
+	sale.Attributes.LastSale = new(dateOf(1970, 1, 2))
 	shared := SharedTimes([]event.Event{revocation}, nil, nil)
 
 	var got []string

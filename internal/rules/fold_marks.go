@@ -267,7 +267,7 @@ func (f *foldState) coveredEnds(name event.NameID, deniedAt consent.Time, stayin
 			continue
 		case isStart:
 			purpose, _ := f.c.Names.Parts(permission)
-			end = f.record.endIfPaused(policy.ScopeID{permission, purpose}, kind.grantPosition(), deniedAt)
+			end = f.record.endIfPaused(policy.ScopeID{ID: permission, PurposeID: purpose}, kind.grantPosition(), deniedAt)
 		case kind.isTerm():
 			first, _ := f.record.grantsOf(permission)
 			end = f.retainedEndDate(f.record.grant(first+kind.grantPosition()), end)
@@ -305,7 +305,7 @@ func (k factKind) grantPosition() int { return int(k-factValidFrom) % maxGrants 
 // still applies.
 func (f *foldState) firstEnd(permission event.NameID, a, b consent.Time) consent.Time {
 	purpose, _ := f.c.Names.Parts(permission)
-	liftedAt := f.record.lastLifted(MarkWithdrawn, policy.ScopeID{permission, purpose})
+	liftedAt := f.record.lastLifted(MarkWithdrawn, policy.ScopeID{ID: permission, PurposeID: purpose})
 	if first := earlier(a, b); first >= liftedAt {
 		return first
 	}

@@ -2,6 +2,7 @@ package rules
 
 import (
 	"slices"
+	"sync"
 	"testing"
 
 	"github.com/consentd/consentd/consent"
@@ -18,10 +19,10 @@ func drawEvent(t *rapid.T, at consent.Time) event.Event {
 	if rapid.IntRange(0, 2).Draw(t, "grant more often") == 0 {
 		e.Kind = rapid.SampledFrom([]event.Kind{event.Granted, event.Confirmed, event.EvidenceAdded}).Draw(t, "kind")
 	}
-	switch e.Kind.Scope() {
-	case event.ScopePermissions:
+	switch {
+	case needsPermissions(e.Kind):
 		e.Scope.Permissions = drawNames(t, 1, foldPermissions)
-	case event.ScopeAny:
+	case !coversWholePerson(e.Kind):
 		e.Scope.Permissions = drawNames(t, 0, foldPermissions)
 		e.Scope.Purposes = drawNames(t, 0, foldPurposes)
 		e.Scope.Channels = drawNames(t, 0, foldChannels)
@@ -51,6 +52,34 @@ func drawEvent(t *rapid.T, at consent.Time) event.Event {
 	}
 	return e
 }
+
+// needsPermissions reports whether the scope of an event kind must list permissions.
+func needsPermissions(kind event.Kind) bool {
+	return slices.Contains([]event.Kind{
+		event.Granted, event.Requested, event.Confirmed, event.EvidenceAdded, event.Used,
+	}, kind)
+}
+
+// coversWholePerson reports whether the scope of an event kind must be empty.
+func coversWholePerson(kind event.Kind) bool {
+	return slices.Contains([]event.Kind{
+		event.Suppressed, event.Unsuppressed, event.Restricted, event.Unrestricted,
+		event.AttributesSet, event.Erased, event.Retracted, event.Linked, event.Unlinked,
+	}, kind)
+}
+
+// sampleEvents returns a fixed list of events: an empty one of each kind, and some generated ones.
+var sampleEvents = sync.OnceValue(func() (events []event.Event) {
+	for kind := event.Granted; kind <= event.Unlinked; kind++ {
+		events = append(events, event.Event{Kind: kind})
+	}
+
+	generated := rapid.Custom(func(t *rapid.T) event.Event { return drawEvent(t, genStart) })
+	for seed := range 50 {
+		events = append(events, generated.Example(seed))
+	}
+	return events
+})
 
 func drawNames(t *rapid.T, least int, names []string) []string {
 	drawn := rapid.SliceOfNDistinct(rapid.SampledFrom(names), least,
@@ -89,7 +118,7 @@ func drawAttributes(t *rapid.T) event.Attributes {
 		return rapid.Ptr(rapid.Bool(), true).Draw(t, label)
 	}
 	return event.Attributes{
-		BirthDate: rapid.Ptr(rapid.SampledFrom([]event.Date{{}, {1960, 2, 29}, {1965, 12, 31}}),
+		BirthDate: rapid.Ptr(rapid.SampledFrom([]event.Date{{}, dateOf(1960, 2, 29), dateOf(1965, 12, 31)}),
 			true).Draw(t, "birth date"),
 		Country: rapid.Ptr(rapid.SampledFrom([]string{"", "DE", "AT", "ZZ"}), true).
 			Draw(t, "country"),
@@ -230,4 +259,65 @@ func TestTiesDeny(t *testing.T) {
 // scope.
 func isGrantedLater(e *event.Event, r Record, n *event.Names) bool {
 	return (e.Kind == event.Withdrawn || e.Kind == event.Refused) && len(r.LaterConsents(*e, n)) > 0
+}
+
+func TestDrawnEventsAreValid(t *testing.T) {
+	testrapid.Check(t, func(t *rapid.T) {
+		if err := event.Validate(drawEvent(t, consent.Time(rapid.Int64Range(1, 1000).
+			Draw(t, "at")))); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestDrawnEventsSurviveEncoding(t *testing.T) {
+	testrapid.Check(t, func(t *rapid.T) {
+		e := drawEvent(t, consent.Time(rapid.Int64().Draw(t, "at")&int64(event.MaxTime)|1))
+		id := e.ID()
+
+		e.SaleDayAssumed = rapid.Bool().Draw(t, "sale day assumed")
+		e.Verbatim = rapid.Bool().Draw(t, "verbatim")
+		e.Timed = rapid.Bool().Draw(t, "timed")
+		e.Prompt = rapid.Bool().Draw(t, "prompt")
+		e.Anew = rapid.Bool().Draw(t, "anew")
+		e.Replaces = consent.Time(rapid.Int64Range(0, int64(event.MaxTime)).Draw(t, "replaces"))
+		e.Live = rapid.Bool().Draw(t, "live")
+		e.MovedBy = consent.Time(rapid.Int64Range(0, int64(event.MaxClockSkew)).Draw(t, "moved by"))
+		if e.ID() != id {
+			t.Error("ID() changed after setting the event's ingestion metadata, want it unchanged")
+		}
+
+		got, err := event.DecodeEvent(event.AppendEvent(nil, e))
+		if diff := cmp.Diff(e, got); diff != "" || err != nil {
+			t.Errorf("DecodeEvent() error = %v, want nil; round trip diff (-want +got):\n%s",
+				err, diff)
+		}
+	})
+}
+
+// FuzzFoldEvent checks that any valid event folds into a valid record.
+func FuzzFoldEvent(f *testing.F) {
+	for _, e := range sampleEvents() {
+		f.Add(event.AppendEvent(nil, e))
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		e, err := event.DecodeEvent(data)
+		if err != nil || event.Validate(e) != nil {
+			return
+		}
+
+		names, err := (*event.Names)(nil).AddScope(e.Scope)
+		if err != nil {
+			t.Fatal(err)
+		}
+		e = e.Clamped(event.MaxTime)
+		c := FoldContext{Names: names, Index: 1}
+		r, _ := Fold(nil, e, c)
+		if err := r.Validate(); err != nil {
+			t.Fatalf("Fold(%+v).Validate() = %v, want nil", e, err)
+		}
+		if again := FoldHistory([]event.Event{e}, c); !slices.Equal(r, again) {
+			t.Fatalf("Fold(%+v) = %x, want %x (from FoldHistory)", e, []uint64(r), []uint64(again))
+		}
+	})
 }

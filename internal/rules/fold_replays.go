@@ -278,7 +278,7 @@ func (c *FoldContext) exactReplayEffect(r Record, history []event.Event, index i
 	isLaterOpposite := func(word uint64) bool {
 		kind, _, at := factOf(word)
 		return factEvents[kind].IsDenial() && consent.Time(at) > original.OccurredAt &&
-			slices.Contains(event.ComparedKinds[original.Kind], factEvents[kind])
+			slices.Contains(original.Kind.ComparedKinds(), factEvents[kind])
 	}
 
 	// An invalid consent has no grant, but still applies as a blocking event.

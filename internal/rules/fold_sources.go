@@ -46,16 +46,16 @@ type sourceReplays struct {
 // time.
 type attributeReplay struct {
 	// replayed holds the fields that replay the source's last value.
-	replayed event.AttributeFields
+	replayed attributeFields
 	// unnamed holds the fields that the source has never sent before.
-	unnamed event.AttributeFields
+	unnamed attributeFields
 	// weak holds the fields that may set an empty attribute, but not overwrite one. They repeat an
 	// earlier event that was retracted after this one. This event stays in effect because it also
 	// carries a new value.
-	weak event.AttributeFields
+	weak attributeFields
 	// firstAt holds, per field, the time of the earlier event that the field repeats. It is set
 	// only if that event was removed from the history.
-	firstAt [event.AttributeFieldCount]consent.Time
+	firstAt [attributeFieldCount]consent.Time
 }
 
 // sourceKey groups attribute events by source and reference. An empty reference selects all of the
@@ -66,7 +66,7 @@ type sourceKey struct{ source, reference string }
 // from the same source are compared with these fields to detect replays.
 type statedAttributes struct {
 	event  int
-	fields event.AttributeFields
+	fields attributeFields
 }
 
 // sources tracks what each source system has sent, while scanning a history in time order.
@@ -145,7 +145,7 @@ func (s *sources) addRevocation(index int) {
 // latest values.
 func (s *sources) addAttributes(index int) {
 	ev := &s.events[index]
-	stated := statedAttributes{index, ev.Attributes.Fields()}
+	stated := statedAttributes{index, presentFields(&ev.Attributes)}
 	changed := stated
 	if ev.LacksTime() {
 		found, retracted := s.findAttributeReplay(ev)
@@ -172,30 +172,30 @@ func (s *sources) addAttributes(index int) {
 // source's latest value. retracted is the set of fields that merely replay retracted attributes.
 func (s *sources) findAttributeReplay(
 	ev *event.Event,
-) (found *attributeReplay, retracted event.AttributeFields) {
+) (found *attributeReplay, retracted attributeFields) {
 	found = &attributeReplay{}
-	var retractedLater event.AttributeFields
-	for field := range ev.Attributes.Fields().Each {
+	var retractedLater attributeFields
+	for field := range presentFields(&ev.Attributes).each {
 		first, isGone, isNamed := s.originalOfAttribute(ev, field)
 		if !isNamed {
-			found.unnamed.Add(field)
+			found.unnamed.add(field)
 		}
 
 		// Treat the field as new if it repeats no earlier event, or if it passed the replay filter
-		// that earlier releases applied on arrival (see MayOmit).
-		if first.at == 0 || !ev.MayOmit(field) {
+		// that earlier releases applied on arrival (see mayOmit).
+		if first.at == 0 || !mayOmit(ev, field) {
 			continue
 		}
 
-		found.replayed.Add(field)
+		found.replayed.add(field)
 		switch {
 		case first.retractedAt > ev.OccurredAt:
 			// The value was sent, resent by this event, and then retracted. The retraction covers
 			// this event too, unless it also has a new value (see below).
-			retractedLater.Add(field)
+			retractedLater.add(field)
 		case first.retractedAt != 0:
 			// The replay came after the retraction, and must not bring the attribute back.
-			retracted.Add(field)
+			retracted.add(field)
 		case isGone:
 			// The event that first sent the value is no longer in the history, so the value is also
 			// applied at that event's time (see appendAttributes).
@@ -206,7 +206,7 @@ func (s *sources) findAttributeReplay(
 	// Suppose that event B repeats values of event A, and A is then retracted. If B has nothing
 	// new, it counts as retracted too. If it also has a new value, such as a second order, it stays
 	// in effect, but its repeated values can't overwrite a correction.
-	if hasNewValue := found.replayed != ev.Attributes.Fields(); hasNewValue {
+	if hasNewValue := found.replayed != presentFields(&ev.Attributes); hasNewValue {
 		found.replayed &^= retractedLater
 		found.weak = retractedLater
 		return found, retracted
@@ -218,10 +218,10 @@ func (s *sources) findAttributeReplay(
 // the zero value. isGone reports whether the earlier event was removed from the history, and
 // isNamed whether the source has sent the field before.
 func (s *sources) originalOfAttribute(
-	ev *event.Event, field event.AttributeField,
+	ev *event.Event, field attributeField,
 ) (first original, isGone, isNamed bool) {
 	last := s.lastValue(ev, field)
-	if last >= 0 && s.events[last].Attributes.Value(field) == ev.Attributes.Value(field) {
+	if last >= 0 && fieldValue(&s.events[last].Attributes, field) == fieldValue(&ev.Attributes, field) {
 		return s.own(last), false, true
 	}
 
@@ -240,26 +240,26 @@ func (s *sources) originalOfAttribute(
 }
 
 // lastValue returns the index of the latest event from the same source that set field, or -1.
-func (s *sources) lastValue(ev *event.Event, field event.AttributeField) int {
+func (s *sources) lastValue(ev *event.Event, field attributeField) int {
 	key := sourceKey{ev.Evidence.Source, ev.Evidence.Reference}
 	for _, stated := range slices.Backward(s.attributes[key]) {
 		// Compare only events with the same scope, because a guardian decides separately for
 		// different permissions.
 		previous := &s.events[stated.event]
-		if !stated.fields.Has(field) ||
+		if !stated.fields.has(field) ||
 			!slices.Equal(previous.Scope.Permissions, ev.Scope.Permissions) {
 			continue
 		}
 
 		isRetracted := !isEffective(s.events, s.retractedBy, stated.event)
-		outlivesErasure := field == event.FieldGuardian && s.keepsGuardians
+		outlivesErasure := field == fieldGuardian && s.keepsGuardians
 		isErased := previous.OccurredAt <= s.erasedAt && !outlivesErasure
 		switch {
 		case isErased && !isRetracted:
 			// Ignore erased attributes. Retracted ones are still matched, so that their replays
 			// stay retracted (see Traces).
 			continue
-		case previous.Attributes.Value(field) == ev.Attributes.Value(field):
+		case fieldValue(&previous.Attributes, field) == fieldValue(&ev.Attributes, field):
 			// Match an event with the same value even if it was retracted, so that the replay is
 			// treated as retracted too.
 			return stated.event
@@ -282,8 +282,8 @@ func (s *sources) lastValue(ev *event.Event, field event.AttributeField) int {
 //
 // For example, support corrects Lena's birth date to a child's, and a nightly sync resends the
 // adult date. If neither sets a source, that would look like one source changing the value back.
-func hasAmbiguousSource(e *event.Event, field event.AttributeField) bool {
-	return e.Evidence.Source == "" && (field == event.FieldBirthDate || field == event.FieldCountry)
+func hasAmbiguousSource(e *event.Event, field attributeField) bool {
+	return e.Evidence.Source == "" && (field == fieldBirthDate || field == fieldCountry)
 }
 
 // ReplacedBy returns the indexes of the earlier duplicates of a new link or attribute event, oldest
@@ -300,14 +300,14 @@ func (c *FoldContext) ReplacedBy(events []event.Event) (run []int) {
 
 	for _, i := range inOrder(events) {
 		ev := &events[i]
-		fields := ev.Attributes.Fields()
+		fields := presentFields(&ev.Attributes)
 
 		// Start a new series at any event that isn't a replay, unless it only sets unrelated
 		// attributes. Links never interrupt the series, because linking other ids doesn't affect
 		// this link. Attribute events count as replays only if Verbatim is set (see CanBeReplaced).
 		replaysAllAttributes := ev.Verbatim && replays[i] != nil && replays[i].replayed == fields
 		isReplay := ev.Kind == event.Linked || replaysAllAttributes
-		isAboutOtherFields := ev.Kind == event.AttributesSet && fields&added.Attributes.Fields() == 0
+		isAboutOtherFields := ev.Kind == event.AttributesSet && fields&presentFields(&added.Attributes) == 0
 		if !isReplay && !isAboutOtherFields {
 			run = nil
 		}

@@ -31,7 +31,7 @@ type timelineStep struct {
 	// attribute events that were sent without a timestamp.
 	replay *attributeReplay
 	// omitted holds the event's attributes that this step doesn't apply.
-	omitted event.AttributeFields
+	omitted attributeFields
 }
 
 // timeline returns the steps of all events in fold order.
@@ -100,9 +100,9 @@ func (s *statements) appendAttributes(
 		// This step stands in for the removed event, so its attributes don't count as replays.
 		asOriginal := &attributeReplay{unnamed: replay.unnamed}
 		m := timelineStep{event: index, original: original{at: at}, replay: asOriginal}
-		for field := range event.AttributeFieldCount {
+		for field := range attributeFieldCount {
 			if replay.firstAt[field] != at {
-				m.omitted.Add(field)
+				m.omitted.add(field)
 			}
 		}
 		moments = append(moments, m)

@@ -192,7 +192,7 @@ func drawMarketingLaw(t *rapid.T) map[[2]byte]policy.MarketingLine {
 			return set
 		}
 		if !oneIn(t, 4, "no line") {
-			law[country] = policy.MarketingLine{bases("consumers"), bases("businesses"), "a law"}
+			law[country] = policy.MarketingLine{Consumers: bases("consumers"), Businesses: bases("businesses"), Source: "a law"}
 		}
 	}
 	return law
@@ -423,12 +423,12 @@ func drawLikelyAttributes(t *rapid.T) event.Attributes {
 			Draw(t, "country"),
 	}
 	if rapid.Bool().Draw(t, "birth date set") {
-		birth := rapid.SampledFrom([]event.Date{{}, {1980, 1, 1}, {2006, 3, 11}, {2008, 2, 29},
-			{2008, 3, 10}, {2010, 3, 10}}).Draw(t, "birth date")
+		birth := rapid.SampledFrom([]event.Date{{}, dateOf(1980, 1, 1), dateOf(2006, 3, 11), dateOf(2008, 2, 29),
+			dateOf(2008, 3, 10), dateOf(2010, 3, 10)}).Draw(t, "birth date")
 		a.BirthDate = &birth
 	}
 	if oneIn(t, 4, "last sale") {
-		sale := rapid.SampledFrom([]event.Date{{}, {2024, 2, 20}, {2024, 3, 5}, {2024, 3, 18}}).
+		sale := rapid.SampledFrom([]event.Date{{}, dateOf(2024, 2, 20), dateOf(2024, 3, 5), dateOf(2024, 3, 18)}).
 			Draw(t, "last sale")
 		a.LastSale = &sale
 	}

@@ -263,7 +263,7 @@ func (r Record) currentAttributes() event.Attributes {
 	// Report the sale date only if it is known. MinTime is the sentinel for an unknown date.
 	if soldAt := consent.Time(r.fact(factLastSale, 0)); soldAt > event.MinTime && !r.LacksSaleDay() {
 		day := soldAt.Std()
-		current.LastSale = &event.Date{uint16(day.Year()), uint8(day.Month()), uint8(day.Day())}
+		current.LastSale = &event.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
 	}
 	return current
 }

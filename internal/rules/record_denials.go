@@ -166,8 +166,8 @@ func tenantParts(t *policy.Tenant, permission event.NameID) (purpose, channel ev
 	if t.Names != nil || t.Policy == nil {
 		return t.Names.Parts(permission)
 	}
-	if i, found := t.Policy.ByID[permission]; found {
-		return t.Policy.Permissions[i].PurposeID, t.Policy.Permissions[i].ChannelID
+	if p := t.Policy.PermissionByID(permission); p != nil {
+		return p.PurposeID, p.ChannelID
 	}
 	return 0, 0
 }
@@ -284,7 +284,7 @@ func (m *denialMerger) keepEndsOfDenied() {
 		// given.
 		_, expiresAt := m.record.limits(g.permission, position)
 		expiresAt = m.retainedEndDate(g, expiresAt)
-		pauseEnd := m.record.endIfPaused(policy.ScopeID{g.permission, purpose}, position, g.at)
+		pauseEnd := m.record.endIfPaused(policy.ScopeID{ID: g.permission, PurposeID: purpose}, position, g.at)
 		known := consent.Time(m.record.fact(factEnded, g.permission))
 		m.setOrDrop(factEnded, g.permission, earlier(known, earlier(expiresAt, pauseEnd)))
 	}

@@ -15,10 +15,17 @@ import (
 // cache.
 func genTenant(isReplica bool) *policy.Tenant {
 	p := &policy.Policy{}
+	bindings := map[string]policy.Binding{}
 	for _, name := range genPermissions {
-		p.Permissions = append(p.Permissions, *genBound(name))
+		one := genBound(name)
+		p.Permissions = append(p.Permissions, *one)
+		bindings[name] = policy.Binding{ID: one.ID, PurposeID: one.PurposeID, ChannelID: one.ChannelID}
 	}
-	p.Index()
+	p, err := p.BindTo(0, bindings)
+	if err != nil {
+		panic(err)
+	}
+
 	t := &policy.Tenant{Number: genContext.Tenant, Policy: p}
 	if isReplica {
 		t.Names = genContext.Names

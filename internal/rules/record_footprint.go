@@ -71,14 +71,14 @@ func (f *Footprint) addFact(word uint64, names *event.Names) bool {
 	case kind == factKind(MarkWithdrawn), kind == factKind(MarkRefused):
 		// A Footprint can't represent a channel-wide or global opt-out, which also applies to
 		// purposes added later.
-		if id == 0 || names.At(id).Kind == event.ChannelName {
+		if id == 0 || names.IsChannel(id) {
 			return false
 		}
 		f.OptOuts = append(f.OptOuts, id)
 	case kind == factLastUsed:
 		// For a channel, factLastUsed is the time of a confirmation click rather than a use. That
 		// never causes a denial, so skip it.
-		if names.At(id).Kind != event.ChannelName {
+		if !names.IsChannel(id) {
 			f.OptOuts = append(f.OptOuts, id)
 		}
 	case kind == factRequested, kind == factEvicted, kind == factUndated, kind.isTerm():
@@ -131,9 +131,7 @@ func (r Record) UntimedConsents(p *policy.Policy) iter.Seq[UntimedConsent] {
 				At:              g.at,
 				Form:            uint16(hash & hashMask),
 				YieldsToOptOuts: isUndated || hash == hashLacksTime,
-			}
-			if index, isDeclared := p.ByID[g.permission]; isDeclared {
-				untimed.Permission = &p.Permissions[index]
+				Permission:      p.PermissionByID(g.permission),
 			}
 			if !yield(untimed) {
 				return
@@ -153,6 +151,6 @@ func (r Record) limitsOfGrant(i int) (validFrom, expiresAt consent.Time) {
 func (r Record) isStringGrant(i int, p *policy.Policy) bool {
 	g := r.grant(i)
 	validFrom, expiresAt := r.limitsOfGrant(i)
-	index, isDeclared := p.ByID[g.permission]
-	return isDeclared && stringDate(&p.Permissions[index], g.at, validFrom, expiresAt) != 0
+	permission := p.PermissionByID(g.permission)
+	return permission != nil && stringDate(permission, g.at, validFrom, expiresAt) != 0
 }

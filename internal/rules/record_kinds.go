@@ -57,11 +57,11 @@ var factEvents = [factKinds]event.Kind{
 }
 
 // IsOptOut reports whether facts of this kind store the time of an opt-out.
-func (k factKind) isOptOut() bool { return factEvents[k].Rule().By == event.BySubject }
+func (k factKind) isOptOut() bool { return factEvents[k].IsOptOut() }
 
 // isSharedAcrossIDs reports whether facts of this kind store the time of a blocking event that
 // applies to all of a person's ids.
-func (k factKind) isSharedAcrossIDs() bool { return factEvents[k].Rule().By >= event.ByAuthority }
+func (k factKind) isSharedAcrossIDs() bool { return factEvents[k].IsShared() }
 
 // eachCovered calls visit for each grant in the scope of a blocking event.
 func (r Record) eachCovered(denial *event.Event, n *event.Names, visit func(permission string, at consent.Time)) {
@@ -91,7 +91,7 @@ func (r Record) LaterConsents(denial event.Event, n *event.Names) (later []event
 		if last := len(later) - 1; last >= 0 && later[last].Permission == permission {
 			later[last].At = at
 		} else {
-			later = append(later, event.LaterConsent{permission, at})
+			later = append(later, event.LaterConsent{Permission: permission, At: at})
 		}
 	})
 	return later

@@ -165,7 +165,7 @@ func (r Record) SharesUntil(until consent.Time, ev *event.Event) bool {
 	// Revocations and guardian authorizations are shared even after the unlink, so that they reach
 	// the ids that inherited the opt-out or refusal. They aren't shared if the id was reassigned
 	// between the unlink and the event, because they then come from a different person.
-	lifts := ev.Kind.Rule().EndsDenial || isGuardianAuthorisation(&ev.Attributes)
+	lifts := ev.Kind.EndsDenial() || isGuardianAuthorisation(&ev.Attributes)
 	isSameOwner := until > r.ReassignedAt() || ev.OccurredAt < r.ReassignedAt()
 	return lifts && isSameOwner
 }

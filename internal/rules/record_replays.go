@@ -272,7 +272,7 @@ func (m *denialMerger) backdate(
 	// replay's dates in force, backdate it only to just after the revocation, and never move it
 	// past its arrival. Skip this if an opt-out cancels the original consent, because the replay
 	// could end up after that opt-out.
-	liftedAt := m.record.lastLifted(MarkWithdrawn, policy.ScopeID{id, purpose})
+	liftedAt := m.record.lastLifted(MarkWithdrawn, policy.ScopeID{ID: id, PurposeID: purpose})
 	hasDates := replay.validFrom != 0 || replay.expiresAt != 0
 	if hasDates && liftedAt > at && m.endedAt(id) < at {
 		at = min(arrived, liftedAt+1)

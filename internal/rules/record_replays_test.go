@@ -25,7 +25,7 @@ func TestReplayedSubmissions(t *testing.T) {
 	brief := form(1, "form-1", until(onDay(20)))
 	confirmed := eventOn(event.Confirmed, 2, name)
 	confirmed.Evidence.Reference = "form-1"
-	yes, child := true, event.Date{2012, 1, 1}
+	yes, child := true, dateOf(2012, 1, 1)
 	tests := []struct {
 		name        string
 		there, here []event.Event

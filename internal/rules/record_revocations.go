@@ -229,7 +229,7 @@ func (r Record) isOpenWithdrawal(kind MarkKind, id event.NameID, at consent.Time
 		return true
 	}
 	purpose, _ := tenantParts(t, id)
-	return r.lastLifted(kind, policy.ScopeID{id, cmp.Or(purpose, id)}) <= at
+	return r.lastLifted(kind, policy.ScopeID{ID: id, PurposeID: cmp.Or(purpose, id)}) <= at
 }
 
 // hasOpenOptOut reports whether the record has an opt-out, or a consent's start or end date, that a

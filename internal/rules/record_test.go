@@ -111,15 +111,15 @@ func TestAttributes(t *testing.T) {
 	}
 	c := foldContext(t)
 	everything := event.Attributes{
-		BirthDate: &event.Date{2011, 7, 24}, Country: &country, Relationship: event.RelationshipCustomer,
+		BirthDate: new(dateOf(2011, 7, 24)), Country: &country, Relationship: event.RelationshipCustomer,
 		GuardianAuthorised: &yes, AddressFromSale: &yes, OptOutNoticeGiven: &no,
-		ContractActive: &yes, Business: &yes, LastSale: &event.Date{1970, 1, 2},
+		ContractActive: &yes, Business: &yes, LastSale: new(dateOf(1970, 1, 2)),
 	}
 	r, _ := Fold(nil, set(everything), c)
 	if diff := cmp.Diff(everything, r.Expand(c.Names).Attributes); diff != "" {
 		t.Errorf("Expand().Attributes mismatch (-want +got):\n%s", diff)
 	}
-	if r.BirthDate() != (event.Date{2011, 7, 24}) || r.Country() != [2]byte{'A', 'T'} ||
+	if r.BirthDate() != (dateOf(2011, 7, 24)) || r.Country() != [2]byte{'A', 'T'} ||
 		r.Relationship() != event.RelationshipCustomer ||
 		!r.GuardianAuthorised() || !r.AddressFromSale() || r.OptOutNoticeGiven() ||
 		!r.ContractActive() || !r.Business() {
@@ -132,7 +132,7 @@ func TestAttributes(t *testing.T) {
 	r, effect := Fold(r, change, c)
 	want := event.Attributes{
 		Relationship: event.RelationshipCustomer, GuardianAuthorised: &yes, AddressFromSale: &yes,
-		OptOutNoticeGiven: &no, ContractActive: &no, Business: &yes, LastSale: &event.Date{1970, 1, 2},
+		OptOutNoticeGiven: &no, ContractActive: &no, Business: &yes, LastSale: new(dateOf(1970, 1, 2)),
 	}
 	if diff := cmp.Diff(want, r.Expand(c.Names).Attributes); diff != "" || effect != event.Applied {
 		t.Errorf("Fold() effect = %d, want Applied; attributes diff (-want +got):\n%s",
@@ -451,7 +451,7 @@ func FuzzRecord(f *testing.F) {
 		if r.Newest() == event.MaxTime {
 			return
 		}
-		for _, e := range everyEvent() {
+		for _, e := range sampleEvents() {
 			e = e.Clamped(r.Newest() + 1)
 			e.OccurredAt = r.Newest() + 1
 			if event.Validate(e) != nil {

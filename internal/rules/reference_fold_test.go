@@ -88,7 +88,7 @@ func refSteps(p *policy.Permission, history []event.Event) []refStep {
 			slices.Contains([]event.Kind{event.Confirmed, event.ObjectionLifted, event.Unsuppressed, event.Unrestricted,
 				event.Deliverable, event.GroundsRecorded}, e.Kind)
 		names := func(e event.Event) bool {
-			return e.Kind.Scope() != event.ScopePermissions || slices.Contains(e.Scope.Permissions, p.Name)
+			return !needsPermissions(e.Kind) || slices.Contains(e.Scope.Permissions, p.Name)
 		}
 		hasTime := false // the form's first consent has an explicit timestamp
 		for _, other := range history {

@@ -167,7 +167,7 @@ func (f *refFacts) isLimitedBy(fact refFact) bool {
 		return false
 	case "BirthDate":
 		born, _ := fact.value.(event.Date)
-		return f.current(fact.field) == nil || event.DateValue(&born) > event.DateValue(&f.birth)
+		return f.current(fact.field) == nil || dateValue(&born) > dateValue(&f.birth)
 	default:
 		return !fact.onlyAllows()
 	}

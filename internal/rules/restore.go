@@ -128,7 +128,7 @@ func mayRestrictIn(history map[event.ID]*event.Event, ev *event.Event) bool {
 	// A consent with a start or end date can remove permissions, because the dates also apply to
 	// earlier consents.
 	hasDates := ev.Kind == event.Granted && ev.Terms.IsLimited()
-	return ev.IsDenial() || ev.IsGuardianRefusal() || hasDates || ev.Kind.Rule().Limits
+	return ev.IsDenial() || ev.IsGuardianRefusal() || hasDates || ev.Kind.MayLimit()
 }
 
 // mayAllowIn reports whether event may grant a permission. A retraction may do so if its target in

@@ -61,9 +61,8 @@ func dependentKeys(e *event.Event) (keys []SummaryKey) {
 		return []SummaryKey{{Kind: ofSource | event.Unlinked}}
 	}
 
-	// Iterate over the kinds instead of the map, for a deterministic order.
 	for revocation := event.Granted; revocation <= event.Unlinked; revocation++ {
-		if slices.Contains(event.ComparedKinds[revocation], e.Kind) {
+		if slices.Contains(revocation.ComparedKinds(), e.Kind) {
 			keys = append(keys, SummaryKey{Kind: ofSource | revocation, Source: e.Evidence.Source})
 		}
 	}
@@ -81,12 +80,12 @@ func (c *FoldContext) changesLaterEvents(ev *event.Event, summary map[SummaryKey
 // specific to the event's source and scope, and to the given evidence reference.
 func sourceAttributeKeys(e *event.Event, reference string) (keys []SummaryKey) {
 	scope := scopeText(&e.Scope)
-	for field := range e.Attributes.Fields().Each {
+	for field := range presentFields(&e.Attributes).each {
 		// If a birth date or country has no source, it can only be a replay of an event with the
 		// same value (see lastValue). So each value gets its own key.
 		topic := scope
 		if hasAmbiguousSource(e, field) {
-			topic += strconv.Itoa(e.Attributes.Value(field))
+			topic += strconv.Itoa(fieldValue(&e.Attributes, field))
 		}
 		keys = append(keys, sourceAttributeKey(e.Evidence.Source, reference, field, topic))
 	}
@@ -96,7 +95,7 @@ func sourceAttributeKeys(e *event.Event, reference string) (keys []SummaryKey) {
 // sourceAttributeKey returns the summary key for one attribute from one source. It stores field in
 // SummaryKey.Method and topic in SummaryKey.Permission, which is safe because keys are only
 // compared, never interpreted.
-func sourceAttributeKey(source, reference string, field event.AttributeField, topic string) SummaryKey {
+func sourceAttributeKey(source, reference string, field attributeField, topic string) SummaryKey {
 	return SummaryKey{
 		Kind:       ofSource | event.AttributesSet,
 		Source:     source,

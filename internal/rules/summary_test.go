@@ -82,7 +82,7 @@ func TestSummaryFoldsLikeHistory(t *testing.T) {
 // drawReplay generates an event that may replay an event in history, refer to one, or arrive late.
 func drawReplay(t *rapid.T, history []event.Event, at consent.Time) event.Event {
 	e := drawEvent(t, at)
-	if isAboutConsent(&e) || e.Kind.Rule().Replays == event.ByReference ||
+	if isAboutConsent(&e) || e.Kind.Lifts() ||
 		e.Attributes.GuardianAuthorised != nil {
 		e.Evidence.Reference = rapid.SampledFrom([]string{"", "a", "b", "c"}).Draw(t, "reference")
 	}

@@ -1,3 +1,13 @@
+// Package backend defines the values that a server exchanges with its backend, which is either a
+// replica of the cluster or a sidecar's cache:
+//
+//   - A [View] is the state that checks read, with the proof of its freshness.
+//   - [Changes] and [FillResult] keep a cache current.
+//   - A [Write] or a [PolicyPut] asks for a change, and a [WriteResult] reports a write's outcome.
+//   - A [HistoryPage] or a [PastRecord] answers a question about the past.
+//
+// The server declares the backend's interfaces, and the cluster and the caches implement them.
+// Both sides import this package instead of each other.
 package backend
 
 import (

@@ -88,26 +88,26 @@ func TestViewInterval(t *testing.T) {
 		now    time.Time
 		want   rules.Interval
 	}{
-		{"alone", nil, at - hour, now, rules.Interval{at, at}},
-		{"alone, behind the newest stamp", nil, at + hour, now, rules.Interval{at, at + hour}},
+		{"alone", nil, at - hour, now, rules.Interval{Earliest: at, Latest: at}},
+		{"alone, behind the newest stamp", nil, at + hour, now, rules.Interval{Earliest: at, Latest: at + hour}},
 		{"alone, a day behind the newest stamp", nil, at + 24*hour, now,
-			rules.Interval{at, at + 24*hour}},
+			rules.Interval{Earliest: at, Latest: at + 24*hour}},
 		{"alone, and the newest stamp can't be right", nil, at + 24*hour + 1,
-			now, rules.Interval{at, at}},
+			now, rules.Interval{Earliest: at, Latest: at}},
 		{"behind the others", clocks(2*time.Hour, 3*time.Hour, true), at, now,
-			rules.Interval{at + 2*hour, at + 3*hour}},
+			rules.Interval{Earliest: at + 2*hour, Latest: at + 3*hour}},
 		{"ahead of the others", clocks(-2*time.Hour, -time.Hour, true), at, now,
-			rules.Interval{at - 2*hour, at - hour}},
+			rules.Interval{Earliest: at - 2*hour, Latest: at - hour}},
 		{"the others agree, whatever the stamp", clocks(0, 0, true), at + hour,
-			now, rules.Interval{at, at}},
+			now, rules.Interval{Earliest: at, Latest: at}},
 		{"nobody agrees", clocks(-time.Hour, 0, false), at + hour, now,
-			rules.Interval{at - hour, at + hour}},
+			rules.Interval{Earliest: at - hour, Latest: at + hour}},
 		{"a while later", clocks(0, time.Hour, true), at, now.Add(time.Hour),
-			rules.Interval{at + hour, at + 2*hour}},
+			rules.Interval{Earliest: at + hour, Latest: at + 2*hour}},
 		{"suspended, or set ahead, since", clocks(0, 0, true), at, suspended,
-			rules.Interval{at, at + hour}},
+			rules.Interval{Earliest: at, Latest: at + hour}},
 		{"set back since", clocks(0, 0, true), at, clocktest.MonotonicStoodStill(now, -time.Hour),
-			rules.Interval{at - hour, at}},
+			rules.Interval{Earliest: at - hour, Latest: at}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

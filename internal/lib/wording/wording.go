@@ -1,3 +1,4 @@
+// Package wording formats counts and shell arguments for messages that users read.
 package wording
 
 import (

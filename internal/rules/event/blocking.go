@@ -1,12 +1,13 @@
-// Package blocking extracts blocking events and attributes, which a cluster still records when its
-// memory or disk is nearly full.
+package event
+
+import "slices"
+
+// This file extracts blocking events and attributes, which a cluster still records when its memory
+// or disk is nearly full.
 //
 // A blocking attribute is a flag set to false, such as the end of a contract, or a relationship
 // other than customer. The Go SDK uses the same definition to timestamp attributes. The state
 // machine doesn't use it, and rejects all attributes during a restore.
-package event
-
-import "slices"
 
 // BlockingPart returns a blocking event unchanged, and any other event with only its blocking attributes.
 // found is false if nothing in the event blocks.
@@ -19,7 +20,7 @@ func BlockingPart(ev Event) (part Event, found bool) {
 	return ev, ev.Attributes != Attributes{}
 }
 
-// IsBlocking reports whether an event is entirely blocking, so that Part returns it unchanged.
+// IsBlocking reports whether an event is entirely blocking, so that BlockingPart returns it unchanged.
 func IsBlocking(ev *Event) bool {
 	part, found := BlockingPart(*ev)
 	return found && part.Attributes == ev.Attributes

@@ -20,6 +20,7 @@ const (
 	KindApp
 )
 
+// KindNames lists the names of the channel kinds, indexed by ChannelKind.
 var KindNames = [...]string{"none", "email", "sms", "messenger", "fax", "autocall", "phone", "post",
 	"push", "web", "app"}
 
@@ -43,4 +44,29 @@ func ParseChannelKind(name string) (ChannelKind, bool) {
 		return ChannelKind(i), true
 	}
 	return KindNone, false
+}
+
+// Confirms reports whether a confirmation by this method proves that the person owns their address
+// on a channel of kind k. For example, a click in an email doesn't prove ownership of a phone
+// number entered on the same form (BGH I ZR 164/09, headnote c). MethodUnknown is treated like a
+// click in an email.
+func (m Method) Confirms(k ChannelKind) bool {
+	// A person who confirms on paper or in person provides the address directly.
+	isTold := m == MethodPaper || m == MethodInPerson
+	switch k {
+	case KindEmail:
+		// Accept every valid method except SMS and phone, because the link in a confirmation email
+		// may lead to a form, an app or a banner.
+		return m != MethodSMS && m != MethodPhone && !m.IsInvalid()
+	case KindSMS, KindMessenger, KindAutocall, KindPhone: // channels that use a phone number
+		return m == MethodSMS || m == MethodPhone || isTold
+	case KindFax:
+		// A fax number can be verified by a call, but not by SMS.
+		return m == MethodPhone || isTold
+	case KindPost:
+		// A postal address can't be verified online or by phone.
+		return isTold
+	default: // these channels have no address to verify
+		return !m.IsInvalid()
+	}
 }

@@ -1,3 +1,12 @@
+// Package event defines what can be recorded about a person: the kinds of events, their scopes and
+// evidence, their validation, and their encoding in the log and the ledger. It also interns the
+// names that events refer to (see [Names]).
+//
+// The package knows the properties of a single event, such as whether it is a blocking event.
+// Package rules combines events into records, and its documentation defines the terms used here.
+//
+// Stored events are evidence, so the encoding and the meaning of an existing field never change.
+// Begin reading with event.go, kinds.go and scope.go.
 package event
 
 import (
@@ -77,6 +86,7 @@ const (
 	RelationshipFormerCustomer Relationship = 3
 )
 
+// RelationshipNames lists the names of the relationships, indexed by Relationship.
 var RelationshipNames = [...]string{"unknown", "none", "customer", "former_customer"}
 
 // Attributes describe a person. An unset field leaves the recorded attribute unchanged.
@@ -209,39 +219,6 @@ func (m Method) IsInvalid() bool {
 	return m == MethodPreTicked || m == MethodImplied || m == MethodBoughtList
 }
 
-// Clamped returns a copy of the event with a valid time. If OccurredAt is unset, out of range or
-// after the leader's timestamp, it is replaced with that timestamp.
-func (e Event) Clamped(stamp consent.Time) Event {
-	if e.OccurredAt < MinTime || e.OccurredAt > stamp {
-		e.OccurredAt = stamp
-	}
-	return e
-}
-
-// firstTime is 1980-01-01. Earlier timestamps are assumed to be bugs in the sender, such as an
-// unset value or seconds instead of milliseconds.
-const firstTime consent.Time = 315_532_800_000
-
-// WithPlausibleTime returns a copy of the event that treats a timestamp before 1980 as invalid. A
-// blocking event loses the timestamp, and Clamped later substitutes its arrival time. An event that
-// may grant a permission is adjusted so that it can't override an opt-out.
-func (e Event) WithPlausibleTime() Event {
-	if e.OccurredAt == 0 || e.OccurredAt >= firstTime {
-		return e
-	}
-
-	// Date a revocation to 1980, so that it predates every real opt-out and can't lift one.
-	if e.Kind.Rule().EndsDenial {
-		e.OccurredAt = firstTime
-		return e
-	}
-
-	// Mark an event that may grant a permission as Undated, so that it can't override an opt-out.
-	e.OccurredAt = 0
-	e.Undated = e.Undated || e.MayAllow()
-	return e
-}
-
 // Rank returns the sort key for events with the same timestamp. Consents sort before the events
 // that refer to them. More restrictive events sort later, because the last event folded wins.
 func (e Event) Rank() int {
@@ -294,14 +271,4 @@ func CountryCode(written [2]byte) [2]byte {
 	default:
 		return written
 	}
-}
-
-// UnlinkMode returns what an unlink does to the id's links.
-func (e *Event) UnlinkMode() UnlinkMode { return DecodeUnlinkMode(e.Linked) }
-
-// SubjectEvent is an event with its subject.
-type SubjectEvent struct {
-	Subject string // the normalized id
-	Event   Event
-	Linked  []string // for the kind Linked: the normalized ids of the same person, without Subject
 }

@@ -41,22 +41,22 @@ const (
 // has a scope. To override an opt-out, an event must state what it allows, be newer than the
 // opt-out, and not be a replay.
 type kindRule struct {
-	Name  string
+	name  string
 	scope scopeRule
 	// denies marks a blocking event, which only ever takes permissions away.
 	denies bool
-	// By identifies who issues a blocking event, which determines whether it also applies to the
+	// by identifies who issues a blocking event, which determines whether it also applies to the
 	// person's other ids.
-	By author
+	by author
 	// allows marks an event that may turn DENY into ALLOW.
 	allows bool
-	// EndsDenial marks an event that lifts a blocking event. It outlives an erasure, as the
+	// endsDenial marks an event that lifts a blocking event. It outlives an erasure, as the
 	// blocking event does. Otherwise the blocking event would apply again.
-	EndsDenial bool
-	Replays    replayRule
-	// Limits marks an event that isn't a blocking event, but may still remove permissions. A
+	endsDenial bool
+	replays    replayRule
+	// limits marks an event that isn't a blocking event, but may still remove permissions. A
 	// restore keeps it even if it isn't in the backup.
-	Limits bool
+	limits bool
 	since  version.Rules // the rules version that introduced the kind
 	// changesLinks marks an event that may change which ids belong to one person.
 	changesLinks bool
@@ -71,11 +71,11 @@ const (
 	// byController marks events that the data controller initiates: invalidations and bounces. They
 	// apply to only one id.
 	byController
-	// ByAuthority marks a temporary restriction of processing, requested by an authority or the
+	// byAuthority marks a temporary restriction of processing, requested by an authority or the
 	// person. It applies to all of the person's ids.
-	ByAuthority
-	// BySubject is for an opt-out. All ids of the person share it.
-	BySubject
+	byAuthority
+	// bySubject is for an opt-out. All ids of the person share it.
+	bySubject
 )
 
 // replayRule defines when an event without an explicit time replays an earlier event of its kind. A
@@ -88,90 +88,90 @@ const (
 	// byEvidence treats an event as a replay if an earlier one has the same evidence. Empty
 	// evidence matches too, because nothing then indicates a new consent.
 	byEvidence
-	// ByReference treats an event as a replay only if it repeats a non-empty evidence reference.
-	ByReference
+	// byReference treats an event as a replay only if it repeats a non-empty evidence reference.
+	byReference
 )
 
-var Kinds = [...]kindRule{
-	Granted:   {Name: "granted", scope: ScopePermissions, allows: true, Replays: byEvidence},
-	Requested: {Name: "requested", scope: ScopePermissions, Limits: true},
+var kindRules = [...]kindRule{
+	Granted:   {name: "granted", scope: scopePermissions, allows: true, replays: byEvidence},
+	Requested: {name: "requested", scope: scopePermissions, limits: true},
 	Confirmed: {
-		Name:    "confirmed",
-		scope:   ScopePermissions,
+		name:    "confirmed",
+		scope:   scopePermissions,
 		allows:  true,
-		Replays: ByReference,
+		replays: byReference,
 	},
-	Refused:   {Name: "refused", denies: true, By: BySubject},
-	Withdrawn: {Name: "withdrawn", denies: true, By: BySubject},
-	Objected:  {Name: "objected", denies: true, By: BySubject},
+	Refused:   {name: "refused", denies: true, by: bySubject},
+	Withdrawn: {name: "withdrawn", denies: true, by: bySubject},
+	Objected:  {name: "objected", denies: true, by: bySubject},
 	ObjectionLifted: {
-		Name:       "objection_lifted",
+		name:       "objection_lifted",
 		allows:     true,
-		EndsDenial: true,
-		Replays:    ByReference,
+		endsDenial: true,
+		replays:    byReference,
 	},
-	Invalidated:   {Name: "invalidated", denies: true, By: byController},
-	EvidenceAdded: {Name: "evidence_added", scope: ScopePermissions, allows: true},
-	Used:          {Name: "used", scope: ScopePermissions, Limits: true},
-	Suppressed:    {Name: "suppressed", scope: scopeSubject, denies: true, By: BySubject},
+	Invalidated:   {name: "invalidated", denies: true, by: byController},
+	EvidenceAdded: {name: "evidence_added", scope: scopePermissions, allows: true},
+	Used:          {name: "used", scope: scopePermissions, limits: true},
+	Suppressed:    {name: "suppressed", scope: scopeSubject, denies: true, by: bySubject},
 	Unsuppressed: {
-		Name:       "unsuppressed",
+		name:       "unsuppressed",
 		scope:      scopeSubject,
 		allows:     true,
-		EndsDenial: true,
-		Replays:    ByReference,
+		endsDenial: true,
+		replays:    byReference,
 	},
-	Undeliverable: {Name: "undeliverable", denies: true, By: byController},
-	Deliverable:   {Name: "deliverable", allows: true, EndsDenial: true, Replays: ByReference},
-	Restricted:    {Name: "restricted", scope: scopeSubject, denies: true, By: ByAuthority},
+	Undeliverable: {name: "undeliverable", denies: true, by: byController},
+	Deliverable:   {name: "deliverable", allows: true, endsDenial: true, replays: byReference},
+	Restricted:    {name: "restricted", scope: scopeSubject, denies: true, by: byAuthority},
 	Unrestricted: {
-		Name:       "unrestricted",
+		name:       "unrestricted",
 		scope:      scopeSubject,
 		allows:     true,
-		EndsDenial: true,
-		Replays:    ByReference,
+		endsDenial: true,
+		replays:    byReference,
 	},
 	AttributesSet: {
-		Name:   "attributes_set",
+		name:   "attributes_set",
 		scope:  scopeSubject,
 		allows: true,
-		Limits: true,
+		limits: true,
 	},
-	GroundsRecorded: {Name: "grounds_recorded", allows: true, Replays: ByReference},
-	Erased:          {Name: "erased", scope: scopeSubject, denies: true, By: BySubject},
+	GroundsRecorded: {name: "grounds_recorded", allows: true, replays: byReference},
+	Erased:          {name: "erased", scope: scopeSubject, denies: true, by: bySubject},
 	Retracted: {
-		Name:         "retracted",
+		name:         "retracted",
 		scope:        scopeSubject,
 		allows:       true,
 		since:        version.SecondRules,
 		changesLinks: true,
 	},
 	Linked: {
-		Name:         "linked",
+		name:         "linked",
 		scope:        scopeSubject,
-		Limits:       true,
+		limits:       true,
 		since:        version.SecondRules,
 		changesLinks: true,
 	},
 	// A restore keeps events with the limits flag even if the backup lacks them. Linked has the
 	// flag, so Unlinked needs it too, or a restore would revive a link that was later removed.
 	Unlinked: {
-		Name:         "unlinked",
+		name:         "unlinked",
 		scope:        scopeSubject,
 		allows:       true,
-		Limits:       true,
+		limits:       true,
 		since:        version.SecondRules,
 		changesLinks: true,
 	},
 }
 
-// ComparedKinds lists, for each event kind, the kinds of earlier events that determine whether a
-// source is merely resending it. Attributes are compared with earlier attributes. An event that
-// lifts a blocking event is compared with its own kind, and with the kinds that it lifts.
+// comparedKinds holds the results of Kind.ComparedKinds. Attributes are compared with earlier
+// attributes. An event that lifts a blocking event is compared with its own kind, and with the
+// kinds that it lifts.
 //
 // ObjectionLifted's list includes Withdrawn and Refused, because it lifts those too (see liftedBy).
 // Unsuppressed's includes Erased, because an erasure implies a suppression.
-var ComparedKinds = map[Kind][]Kind{
+var comparedKinds = map[Kind][]Kind{
 	AttributesSet:   {AttributesSet},
 	ObjectionLifted: {ObjectionLifted, Objected, Withdrawn, Refused},
 	Unsuppressed:    {Unsuppressed, Suppressed, Erased},
@@ -180,27 +180,46 @@ var ComparedKinds = map[Kind][]Kind{
 	GroundsRecorded: {GroundsRecorded, Objected, Withdrawn, Refused},
 }
 
-// Rule returns the properties of k. They are all zero for an unknown kind.
-func (k Kind) Rule() *kindRule {
-	if int(k) < len(Kinds) {
-		return &Kinds[k]
+// rule returns the properties of k. They are all zero for an unknown kind.
+func (k Kind) rule() *kindRule {
+	if int(k) < len(kindRules) {
+		return &kindRules[k]
 	}
-	return &Kinds[0]
+	return &kindRules[0]
 }
 
 // String returns the kind's lowercase name.
-func (k Kind) String() string { return cmp.Or(k.Rule().Name, "unknown") }
+func (k Kind) String() string { return cmp.Or(k.rule().name, "unknown") }
 
 // ChangesLinks reports whether events of this kind may change which ids are linked. This is true of
 // links, unlinks, and retractions, which may target either.
-func (k Kind) ChangesLinks() bool { return k.Rule().changesLinks }
+func (k Kind) ChangesLinks() bool { return k.rule().changesLinks }
+
+// EndsDenial reports whether events of this kind lift a blocking event, and survive an erasure as
+// the blocking event does.
+func (k Kind) EndsDenial() bool { return k.rule().endsDenial }
 
 // Lifts reports whether events of this kind lift a blocking event. GroundsRecorded overrides
-// earlier opt-outs too, but lacks the EndsDenial flag, because it doesn't survive an erasure.
-func (k Kind) Lifts() bool { return k.Rule().EndsDenial || k == GroundsRecorded }
+// earlier opt-outs too, but EndsDenial is false for it, because it doesn't survive an erasure.
+func (k Kind) Lifts() bool { return k.EndsDenial() || k == GroundsRecorded }
 
 // IsDenial reports whether all events of the kind are blocking events.
-func (k Kind) IsDenial() bool { return k.Rule().denies }
+func (k Kind) IsDenial() bool { return k.rule().denies }
+
+// IsOptOut reports whether events of this kind are blocking events that the person initiates.
+func (k Kind) IsOptOut() bool { return k.rule().by == bySubject }
+
+// IsShared reports whether events of this kind are blocking events that apply to all of a person's
+// ids. Restrictions and opt-outs do, while bounces and invalidations apply to only one id.
+func (k Kind) IsShared() bool { return k.rule().by >= byAuthority }
+
+// MayLimit reports whether events of this kind may remove permissions, although they aren't
+// blocking events. A restore keeps them even if they aren't in the backup.
+func (k Kind) MayLimit() bool { return k.rule().limits }
+
+// ComparedKinds returns the kinds of earlier events that determine whether a source is merely
+// resending an event of this kind. The result must not be modified.
+func (k Kind) ComparedKinds() []Kind { return comparedKinds[k] }
 
 // IsDenial reports whether e is a blocking event: one that can only take permissions away. That
 // includes a consent obtained by an invalid method, such as a pre-ticked box.
@@ -209,7 +228,7 @@ func (e Event) IsDenial() bool {
 }
 
 // MayAllow reports whether the event may turn DENY into ALLOW.
-func (e Event) MayAllow() bool { return e.Kind.Rule().allows && !e.IsDenial() }
+func (e Event) MayAllow() bool { return e.Kind.rule().allows && !e.IsDenial() }
 
 // IsSafeToRepeat reports whether a retry does no harm, even if it writes the event a second time.
 // That is true of blocking events, except an erasure, which would remove everything recorded since.
@@ -221,7 +240,7 @@ func (e Event) IsSafeToRepeat() bool { return e.IsDenial() && e.Kind != Erased }
 //   - links, so that the opt-outs of linked ids aren't lost;
 //   - unlinks, so that ended links stay ended.
 func (e Event) OutlivesErasure() bool {
-	return e.IsDenial() || e.Kind.Rule().EndsDenial || e.Kind.ChangesLinks()
+	return e.IsDenial() || e.Kind.EndsDenial() || e.Kind.ChangesLinks()
 }
 
 // IsGuardianRefusal reports whether the event contains a guardian's refusal. Like an opt-out, the
@@ -232,29 +251,5 @@ func (e *Event) IsGuardianRefusal() bool {
 	return answer != nil && !*answer
 }
 
-func (e *Event) IsOptOut() bool { return e.Kind.Rule().By == BySubject }
-
-// Confirms reports whether a confirmation by this method proves that the person owns their address
-// on a channel of kind k. For example, a click in an email doesn't prove ownership of a phone
-// number entered on the same form (BGH I ZR 164/09, headnote c). MethodUnknown is treated like a
-// click in an email.
-func (m Method) Confirms(k ChannelKind) bool {
-	// A person who confirms on paper or in person provides the address directly.
-	isTold := m == MethodPaper || m == MethodInPerson
-	switch k {
-	case KindEmail:
-		// Accept every valid method except SMS and phone, because the link in a confirmation email
-		// may lead to a form, an app or a banner.
-		return m != MethodSMS && m != MethodPhone && !m.IsInvalid()
-	case KindSMS, KindMessenger, KindAutocall, KindPhone: // channels that use a phone number
-		return m == MethodSMS || m == MethodPhone || isTold
-	case KindFax:
-		// A fax number can be verified by a call, but not by SMS.
-		return m == MethodPhone || isTold
-	case KindPost:
-		// A postal address can't be verified online or by phone.
-		return isTold
-	default: // these channels have no address to verify
-		return !m.IsInvalid()
-	}
-}
+// IsOptOut reports whether the event is a blocking event that the person initiates.
+func (e *Event) IsOptOut() bool { return e.Kind.IsOptOut() }

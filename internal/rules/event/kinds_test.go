@@ -5,9 +5,9 @@ import "testing"
 // TestBlockingKindsNeverAllow checks that no blocking event kind is defined to allow anything or to
 // revoke another blocking event. TestDenialNeverAllows covers the behavior of such events.
 func TestBlockingKindsNeverAllow(t *testing.T) {
-	for kind := range Kind(len(Kinds)) {
-		rule := kind.Rule()
-		if kind.IsDenial() && (rule.allows || rule.EndsDenial || rule.By == byNobody) {
+	for kind := range Kind(len(kindRules)) {
+		rule := kind.rule()
+		if kind.IsDenial() && (rule.allows || rule.endsDenial || rule.by == byNobody) {
 			t.Errorf("rule() of blocking kind %s = %+v, want allows and endsDenial false, and by "+
 				"!= byNobody", kind, *rule)
 		}
@@ -49,5 +49,18 @@ func TestConfirms(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestEveryKindHasAName(t *testing.T) {
+	for kind := Granted; int(kind) < len(kindRules); kind++ {
+		if kind.String() == "" || kind.String() == "unknown" {
+			t.Errorf("Kind(%d).String() = %q, want the kind's name", kind, kind)
+		}
+	}
+	for _, kind := range []Kind{0, Kind(len(kindRules)), 255} {
+		if kind.String() != "unknown" {
+			t.Errorf("Kind(%d).String() = %q, want \"unknown\"", kind, kind)
+		}
 	}
 }

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	MaxNameID    = 1<<16 - 1
+	maxNameID    = 1<<16 - 1
 	maxNameBytes = 64  // the longest name of a purpose or a channel
-	ChunkNames   = 256 // capacity of each slice in Names.chunks
+	chunkNames   = 256 // capacity of each slice in Names.chunks
 	maxRun       = 512 // maximum length of each slice in Names.runs
 )
 
@@ -46,9 +46,9 @@ type Names struct {
 }
 
 type name struct {
-	Text             string
-	Kind             NameKind
-	Purpose, Channel NameID // the parts of a permission; zero for none
+	text             string
+	kind             NameKind
+	purpose, channel NameID // the parts of a permission; zero for none
 }
 
 // SplitPermission returns the purpose and the channel in a permission's name. channel is empty if
@@ -109,8 +109,8 @@ func (n *Names) ID(kind NameKind, text string) NameID {
 // or would be inserted there.
 func (n *Names) search(kind NameKind, text string) (run, at int, found bool) {
 	compare := func(id NameID, text string) int {
-		have := n.At(id)
-		return cmp.Or(cmp.Compare(have.Kind, kind), cmp.Compare(have.Text, text))
+		have := n.at(id)
+		return cmp.Or(cmp.Compare(have.kind, kind), cmp.Compare(have.text, text))
 	}
 
 	// Find the first slice of n.runs whose last name is >= the target, or else the last slice.
@@ -122,20 +122,23 @@ func (n *Names) search(kind NameKind, text string) (run, at int, found bool) {
 	return run, at, found
 }
 
-// At returns the name for id, or an empty name if id is unassigned.
-func (n *Names) At(id NameID) *name {
+// at returns the name for id, or an empty name if id is unassigned.
+func (n *Names) at(id NameID) *name {
 	i := int(id) - 1
 	if i < 0 || i >= n.Len() {
 		return &name{}
 	}
-	return &n.chunks[i/ChunkNames][i%ChunkNames]
+	return &n.chunks[i/chunkNames][i%chunkNames]
 }
 
 // Name returns the kind and text for id, or zero values if id is unassigned.
 func (n *Names) Name(id NameID) (NameKind, string) {
-	have := n.At(id)
-	return have.Kind, have.Text
+	have := n.at(id)
+	return have.kind, have.text
 }
+
+// IsChannel reports whether id is the NameID of a channel.
+func (n *Names) IsChannel(id NameID) bool { return n.at(id).kind == ChannelName }
 
 // Len returns the number of names. Valid NameIDs range from 1 to Len.
 func (n *Names) Len() int {
@@ -160,8 +163,8 @@ func (n *Names) HasOwnChannels() bool {
 // Parts returns the NameIDs of a permission's purpose and channel. channel is zero if there is
 // none.
 func (n *Names) Parts(permission NameID) (purpose, channel NameID) {
-	have := n.At(permission)
-	return have.Purpose, have.Channel
+	have := n.at(permission)
+	return have.purpose, have.channel
 }
 
 // Add returns a Names that includes the given name. Adding a permission also adds its purpose and
@@ -205,7 +208,7 @@ func (a *nameAdder) add(kind NameKind, text string) NameID {
 	if id := a.to.ID(kind, text); id != 0 || a.full {
 		return id
 	}
-	if a.to.Len() == MaxNameID {
+	if a.to.Len() == maxNameID {
 		a.full = true
 		return 0
 	}
@@ -213,7 +216,7 @@ func (a *nameAdder) add(kind NameKind, text string) NameID {
 	if a.to == a.from {
 		a.to = a.from.clone()
 	}
-	a.to.append(name{Text: text, Kind: kind})
+	a.to.append(name{text: text, kind: kind})
 	id := NameID(a.to.count)
 	if kind != PermissionName {
 		return id
@@ -226,8 +229,8 @@ func (a *nameAdder) add(kind NameKind, text string) NameID {
 		channelID = a.add(ChannelName, channel)
 	}
 	if !a.full {
-		permission := a.to.At(id)
-		permission.Purpose, permission.Channel = purposeID, channelID
+		permission := a.to.at(id)
+		permission.purpose, permission.channel = purposeID, channelID
 	}
 	return id
 }
@@ -236,7 +239,7 @@ func (a *nameAdder) add(kind NameKind, text string) NameID {
 func (n *Names) append(fresh name) {
 	n.count++
 	id := NameID(n.count)
-	if last := len(n.chunks) - 1; last >= 0 && len(n.chunks[last]) < ChunkNames {
+	if last := len(n.chunks) - 1; last >= 0 && len(n.chunks[last]) < chunkNames {
 		n.chunks[last] = append(n.chunks[last], fresh)
 	} else {
 		n.chunks = append(n.chunks, []name{fresh})
@@ -249,7 +252,7 @@ func (n *Names) append(fresh name) {
 
 	// Insert the id into the sorted index. Copy the affected slice, which older Names may share,
 	// and split it in two if it gets too long.
-	i, at, _ := n.search(fresh.Kind, fresh.Text)
+	i, at, _ := n.search(fresh.kind, fresh.text)
 	run := slices.Insert(slices.Clone(n.runs[i]), at, id)
 	n.runs[i] = run
 	if half := len(run) / 2; len(run) > maxRun {

@@ -3,7 +3,7 @@ package event
 // FormPermission returns the event's first permission, which is its only one after
 // SplitByPermission. It returns "" for event kinds that don't take permissions.
 func (e *Event) FormPermission() string {
-	if e.Kind.Scope() != ScopePermissions || len(e.Scope.Permissions) == 0 {
+	if e.Kind.rule().scope != scopePermissions || len(e.Scope.Permissions) == 0 {
 		return ""
 	}
 	return e.Scope.Permissions[0]
@@ -12,7 +12,7 @@ func (e *Event) FormPermission() string {
 // SplitByPermission returns one copy of the event per permission, because each copy may be a replay
 // of a different earlier event. Event kinds that don't require permissions aren't split.
 func (e *Event) SplitByPermission() []Event {
-	if e.Kind.Scope() != ScopePermissions || len(e.Scope.Permissions) < 2 {
+	if e.Kind.rule().scope != scopePermissions || len(e.Scope.Permissions) < 2 {
 		return []Event{*e}
 	}
 
@@ -48,8 +48,8 @@ func (e *Event) ReplayableParts() []Event {
 // Blocking events, including invalid consents, are never replays, because backdating one could let
 // a consent override it.
 func (e *Event) IsReplayable() bool {
-	replays := e.Kind.Rule().Replays
-	isIdentified := replays == byEvidence || (replays == ByReference && e.Evidence.Reference != "")
+	replays := e.Kind.rule().replays
+	isIdentified := replays == byEvidence || (replays == byReference && e.Evidence.Reference != "")
 	return isIdentified && !e.IsDenial()
 }
 
@@ -64,7 +64,7 @@ func (e *Event) RestatedKinds() []Kind {
 	if e.IsReplayable() {
 		return nil
 	}
-	return ComparedKinds[e.Kind]
+	return comparedKinds[e.Kind]
 }
 
 // CanBeReplaced reports whether the store may drop the event from the history in favor of a later
@@ -89,8 +89,6 @@ func (e *Event) InterruptingKinds() []Kind {
 
 // CountsForLinked reports whether the event is a blocking event that linked ids share.
 func (e Event) CountsForLinked() bool {
-	// Restrictions and opt-outs apply to all of a person's ids, while bounces and invalidations
-	// apply to only one. A guardian's refusal can't be recognized by its kind, which is
-	// AttributesSet.
-	return e.Kind.Rule().By >= ByAuthority || e.IsGuardianRefusal()
+	// A guardian's refusal can't be recognized by its kind, which is AttributesSet.
+	return e.Kind.IsShared() || e.IsGuardianRefusal()
 }

@@ -10,12 +10,10 @@ import (
 type scopeRule uint8
 
 const (
-	ScopeAny         scopeRule = iota // any names, or empty for all permissions
-	ScopePermissions                  // at least one permission, and nothing else
+	scopeAny         scopeRule = iota // any names, or empty for all permissions
+	scopePermissions                  // at least one permission, and nothing else
 	scopeSubject                      // must be empty: the event covers the whole subject
 )
-
-func (k Kind) Scope() scopeRule { return k.Rule().scope }
 
 // IsEmpty reports whether the scope has no names, and so applies to everything.
 func (s *Scope) IsEmpty() bool { return len(s.Permissions)+len(s.Purposes)+len(s.Channels) == 0 }
@@ -33,7 +31,7 @@ func (e *Event) SetScope(sent *Scope, everything bool) error {
 	isEmptyList := sent != nil && !hasNames
 
 	switch {
-	case everything && e.Kind.Scope() == ScopePermissions && !e.IsDenial():
+	case everything && e.Kind.rule().scope == scopePermissions && !e.IsDenial():
 		// An invalid consent is exempt, because it is a blocking event and must not be lost.
 		return fault(field, "%s applies to individual permissions: set only scope.permissions",
 			e.Kind)
@@ -57,7 +55,7 @@ func (e *Event) emptyScopeAllowsAll() bool {
 	case e.Kind == Retracted:
 		// A retraction applies to its target event, not to a scope.
 		return false
-	case e.Kind.Scope() == ScopePermissions:
+	case e.Kind.rule().scope == scopePermissions:
 		// Validate rejects these kinds without a permission.
 		return false
 	case e.Kind == AttributesSet:
@@ -72,7 +70,7 @@ func (e *Event) emptyScopeAllowsAll() bool {
 
 // CoversPurpose reports whether a permission without a channel in the event's scope covers all
 // channels of that purpose. This is true for blocking events and their revocations.
-func (e Event) CoversPurpose() bool { return e.IsDenial() || e.Kind.Rule().EndsDenial }
+func (e Event) CoversPurpose() bool { return e.IsDenial() || e.Kind.EndsDenial() }
 
 // Covers reports whether the event's scope includes a permission.
 func (e *Event) Covers(permission string) bool {

@@ -6,15 +6,44 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// This file corrects opt-outs for clock skew. Anna subscribes, and unsubscribes a minute later
-// through a system whose clock is two minutes behind. The opt-out must still win. So it cancels
-// consents that arrived shortly before it, even if their timestamps are later.
-//
-// This also applies to a consent under an id that is already linked when the opt-out arrives. The
-// opt-out is stored with the consent's timestamp, so resending the consent can't override it, even
-// after an erasure or undo. The timestamp that the caller sent is kept too (see SentAt). It
-// determines which linked ids the opt-out applies to, and which consents it cancels under ids that
-// are linked later.
+// The range of event times. Other times don't fit into a record.
+const (
+	MinTime consent.Time = 1
+	MaxTime consent.Time = 1<<43 - 1 // in the year 2248
+)
+
+// Clamped returns a copy of the event with a valid time. If OccurredAt is unset, out of range or
+// after the leader's timestamp, it is replaced with that timestamp.
+func (e Event) Clamped(stamp consent.Time) Event {
+	if e.OccurredAt < MinTime || e.OccurredAt > stamp {
+		e.OccurredAt = stamp
+	}
+	return e
+}
+
+// firstTime is 1980-01-01. Earlier timestamps are assumed to be bugs in the sender, such as an
+// unset value or seconds instead of milliseconds.
+const firstTime consent.Time = 315_532_800_000
+
+// WithPlausibleTime returns a copy of the event that treats a timestamp before 1980 as invalid. A
+// blocking event loses the timestamp, and Clamped later substitutes its arrival time. An event that
+// may grant a permission is adjusted so that it can't override an opt-out.
+func (e Event) WithPlausibleTime() Event {
+	if e.OccurredAt == 0 || e.OccurredAt >= firstTime {
+		return e
+	}
+
+	// Date a revocation to 1980, so that it predates every real opt-out and can't lift one.
+	if e.Kind.EndsDenial() {
+		e.OccurredAt = firstTime
+		return e
+	}
+
+	// Mark an event that may grant a permission as Undated, so that it can't override an opt-out.
+	e.OccurredAt = 0
+	e.Undated = e.Undated || e.MayAllow()
+	return e
+}
 
 // MaxClockSkew is the maximum tolerated skew between the system that records a consent and the
 // system that records its withdrawal.
@@ -64,9 +93,3 @@ func (e *Event) MayFollowInStream(other *Event) bool {
 // LacksTime reports whether the event has no explicit time, so that OccurredAt only reflects when
 // it was sent or imported.
 func (e *Event) LacksTime() bool { return e.Stamped || e.Undated }
-
-// The range of event times. Other times don't fit into a record.
-const (
-	MinTime consent.Time = 1
-	MaxTime consent.Time = 1<<43 - 1 // in the year 2248
-)

@@ -47,24 +47,24 @@ func (p *Permission) AgeOfConsentAt(country [2]byte, at consent.Time) int {
 
 // ages parses age_of_consent into a permission. The value either applies to all countries, or is a
 // mapping with a default and per-country overrides. least is the minimum accepted age.
-func (p *PolicyParser) ages(n Node, to *Permission, least uint64) bool {
+func (p *parser) ages(n node, to *Permission, least uint64) bool {
 	// ThirdRules added the scalar form, and FifthRules the form with dates. Parsing with older
 	// rules must reject both, to match replicas of those releases.
-	isOneAge := p.Rules >= version.ThirdRules && n.Kind == yaml.ScalarNode && !n.IsNull()
-	if isOneAge || (p.Rules >= version.FifthRules && isDated(n.Node)) {
+	isOneAge := p.rules >= version.ThirdRules && n.Kind == yaml.ScalarNode && !n.IsNull()
+	if isOneAge || (p.rules >= version.FifthRules && isDated(n.Node)) {
 		// Setting one age for all countries also clears the inherited per-country overrides.
 		to.AgeByCountry, to.AgesByCountry = nil, nil
 		return p.defaultAges(n, to, least)
 	}
 
-	return p.Object(n, Keys{
-		"default":    func(_, value Node) bool { return p.defaultAges(value, to, least) },
-		"by_country": func(_, value Node) bool { return p.countryAges(value, to, least) },
+	return p.Object(n, keys{
+		"default":    func(_, value node) bool { return p.defaultAges(value, to, least) },
+		"by_country": func(_, value node) bool { return p.countryAges(value, to, least) },
 	})
 }
 
 // defaultAges parses the ages for countries without an override.
-func (p *PolicyParser) defaultAges(n Node, to *Permission, least uint64) bool {
+func (p *parser) defaultAges(n node, to *Permission, least uint64) bool {
 	ages, ok := p.agesFrom(n, least)
 	if !ok {
 		return false
@@ -96,8 +96,8 @@ func (p *PolicyParser) defaultAges(n Node, to *Permission, least uint64) bool {
 }
 
 // countryAges parses the per-country overrides.
-func (p *PolicyParser) countryAges(n Node, to *Permission, least uint64) bool {
-	all, ok := byCountry(p, n, func(value Node) ([]AgeFrom, bool) {
+func (p *parser) countryAges(n node, to *Permission, least uint64) bool {
+	all, ok := byCountry(p, n, func(value node) ([]AgeFrom, bool) {
 		return p.agesFrom(value, least)
 	})
 
@@ -123,10 +123,10 @@ func isDated(n *yaml.Node) bool { return n.Kind == yaml.SequenceNode || valueOf(
 
 // agesFrom parses a single age, or a list of successive ages such as [13, {age: 15, from:
 // 2024-01-01}]. The result is sorted newest first.
-func (p *PolicyParser) agesFrom(n Node, least uint64) (ages []AgeFrom, ok bool) {
-	items := []Node{n}
+func (p *parser) agesFrom(n node, least uint64) (ages []AgeFrom, ok bool) {
+	items := []node{n}
 	ok = true
-	if p.Rules >= version.FifthRules && n.Kind == yaml.SequenceNode {
+	if p.rules >= version.FifthRules && n.Kind == yaml.SequenceNode {
 		items = n.Items()
 		ok = p.NotEmpty(n)
 	}
@@ -148,21 +148,21 @@ func (p *PolicyParser) agesFrom(n Node, least uint64) (ages []AgeFrom, ok bool) 
 }
 
 // ageFrom parses one age: a number or, since FifthRules, an {age, from} mapping.
-func (p *PolicyParser) ageFrom(n Node, least uint64) (limit AgeFrom, ok bool) {
+func (p *parser) ageFrom(n node, least uint64) (limit AgeFrom, ok bool) {
 	readAge := integer(p, &limit.Age, least, AdultAge)
 	switch {
-	case p.Rules < version.FifthRules || n.Kind != yaml.MappingNode:
+	case p.rules < version.FifthRules || n.Kind != yaml.MappingNode:
 		ok = readAge(n, n)
 	case valueOf(n.Node, "age") == nil:
 		p.Add(n, "missing age: use the form {age: 15, from: 2024-01-31}")
 	default:
-		ok = p.Object(n, Keys{"age": readAge, "from": into(&limit.From, p.date)})
+		ok = p.Object(n, keys{"age": readAge, "from": into(&limit.From, p.date)})
 	}
 	return limit, ok
 }
 
 // date parses a date between MinTime and MaxTime.
-func (p *PolicyParser) date(n Node) (d event.Date, ok bool) {
+func (p *parser) date(n node) (d event.Date, ok bool) {
 	at, err := time.Parse(time.DateOnly, n.Value)
 	if err != nil || consent.TimeOf(at) < event.MinTime || consent.TimeOf(at) > event.MaxTime {
 		p.Add(n, "expected a date in 1970 or later, found %s: use the format 2024-01-31",
@@ -170,7 +170,7 @@ func (p *PolicyParser) date(n Node) (d event.Date, ok bool) {
 		return d, false
 	}
 
-	return event.Date{uint16(at.Year()), uint8(at.Month()), uint8(at.Day())}, true
+	return event.Date{Year: uint16(at.Year()), Month: uint8(at.Month()), Day: uint8(at.Day())}, true
 }
 
 // valueOf returns the value of a key, or nil. The mapping may be nil.

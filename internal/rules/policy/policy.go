@@ -1,3 +1,13 @@
+// Package policy parses, checks and binds a tenant's policy document, which declares the tenant's
+// permissions and their legal bases (see docs/policy.md).
+//
+// [Parse] compiles a document into a [Policy], and rejects settings that can never allow anything.
+// For that check it needs the decision table of package rules, which imports this package. So the
+// table is passed in as a [Table], and callers use rules.ParsePolicy. [Policy.Bind] then assigns
+// the interned names that records refer to. A policy is immutable, and is read without locks.
+//
+// Replicas parse stored documents again after each restart. A document that was accepted under a
+// rules version must therefore keep its meaning under that version.
 package policy
 
 import (
@@ -33,9 +43,9 @@ type Policy struct {
 
 	table Table // the table that the document was checked against
 
-	// byName and ByID are indexes into Permissions. ByID is valid only in a bound policy.
+	// byName and byID are indexes into Permissions. byID is valid only in a bound policy.
 	byName map[string]int
-	ByID   map[event.NameID]int
+	byID   map[event.NameID]int
 	// formerKinds maps each channel of earlier policy versions to a bitmask of its kinds (see
 	// Replacing).
 	formerKinds map[string]uint16
@@ -61,6 +71,15 @@ func (p *Policy) Permission(name string) *Permission {
 		return nil
 	}
 	if i, ok := p.byName[name]; ok {
+		return &p.Permissions[i]
+	}
+	return nil
+}
+
+// PermissionByID returns the permission with the given NameID, or nil if p doesn't declare it. p
+// must be bound.
+func (p *Policy) PermissionByID(id event.NameID) *Permission {
+	if i, ok := p.byID[id]; ok {
 		return &p.Permissions[i]
 	}
 	return nil
@@ -130,17 +149,17 @@ func (p *Policy) BindTo(version int64, bindings map[string]Binding) (*Policy, er
 		permission.Prepare(p.table)
 	}
 
-	bound.Index()
+	bound.index()
 	return &bound, nil
 }
 
-// Index fills byName and ByID.
-func (p *Policy) Index() {
+// index fills byName and byID.
+func (p *Policy) index() {
 	p.byName = make(map[string]int, len(p.Permissions))
-	p.ByID = make(map[event.NameID]int, len(p.Permissions))
+	p.byID = make(map[event.NameID]int, len(p.Permissions))
 	for i := range p.Permissions {
 		p.byName[p.Permissions[i].Name] = i
-		p.ByID[p.Permissions[i].ID] = i
+		p.byID[p.Permissions[i].ID] = i
 	}
 }
 
@@ -171,4 +190,54 @@ type TCF struct {
 	Consent   uint32
 	Interest  uint32
 	Flexible  uint32
+}
+
+// Tenant is the state of a tenant at a revision. It is immutable.
+type Tenant struct {
+	Name   string
+	Number uint32       // identifies the tenant in stored records
+	Names  *event.Names // maps permission, purpose and channel names to the NameIDs in records
+	Policy *Policy      // the newest version, or nil if there is none
+	Epoch  uint64       // Number and the NameIDs are valid only within this epoch
+}
+
+// KeepsCase reports whether subjectid.Normalize leaves email addresses as they are. t may be nil.
+func (t *Tenant) KeepsCase() bool { return t != nil && t.Policy != nil && t.Policy.KeepCase }
+
+// Table is the decision table, as far as a policy depends on it.
+type Table interface {
+	// Faults returns the reasons why basis can never allow p.
+	Faults(p *Permission, basis consent.Basis) []string
+	// Candidates returns the rules that can match under p's settings.
+	Candidates(p *Permission) Candidates
+}
+
+// Candidates holds a set of a Table's rules for each basis. The common rules are under BasisNone.
+type Candidates [consent.BasisPublicTask + 1]uint64
+
+// Prepared caches the rules that can match under a permission's settings, so that rules.Decide can
+// skip the others. A bound permission must therefore not be modified. A test that changes the
+// settings of a copy must reset the copy's Prepared.
+type Prepared struct {
+	rules Candidates
+	isSet bool
+}
+
+// Equal always returns true, so that comparisons of permissions ignore this cached data.
+func (Prepared) Equal(Prepared) bool { return true }
+
+// Prepare precomputes the policy-dependent part of each rule's condition. Only a policy that wasn't
+// parsed lacks a table.
+func (p *Permission) Prepare(t Table) {
+	if t != nil {
+		p.Prepared = Prepared{rules: t.Candidates(p), isSet: true}
+	}
+}
+
+// Candidates returns the prepared rules, or nil if the permission isn't prepared.
+func (p *Permission) Candidates() *Candidates {
+	if !p.Prepared.isSet {
+		return nil
+	}
+	return &p.Prepared.rules
 }

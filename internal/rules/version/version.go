@@ -1,3 +1,6 @@
+// Package version numbers the behaviors that all replicas must agree on, so that replicas of two
+// releases compute the same state from the same log. It also defines the range of versions that
+// this build supports. See "Correct a rule" in ../README.md.
 package version
 
 import "errors"
@@ -9,10 +12,10 @@ import "errors"
 // After a release, the first of the following changes must add a constant below and raise
 // NewestRules:
 //
-//   - Changing the result of a fold or merge (see "Correct a rule" in README.md). Also raise
-//     version.NewestFold, as for a new fact.
-//   - Adding a policy key. Register it with PolicyParser.AddKeysSince. Never change the meaning of
-//     an existing key.
+//   - Changing the result of a fold or merge (see "Correct a rule" in ../README.md). Also raise
+//     NewestFold, as for a new fact.
+//   - Adding a policy key. Register it with the policy parser's addKeysSince. Never change the
+//     meaning of an existing key.
 //   - Adding a command kind. Give it a number above 6, add it to store.Command.Needs, and handle it
 //     in cluster.Node.Propose if other replicas may send it.
 //   - Adding an event field. Omit it from the encoding when empty, and add it to Command.Needs.
@@ -58,6 +61,17 @@ const (
 	OldestRules = NinthRules
 	// NewestRules is the newest version that this build supports.
 	NewestRules = NinthRules
+)
+
+// The range of versions by which this build folds events into records.
+const (
+	// OldestFold is the version that introduced the last release's fold. Commands from this version
+	// on have exactly the result that they had in their release. Earlier versions are called
+	// outdated, and their data is migrated.
+	OldestFold = EighthRules
+	// NewestFold is the last version that changed the fold. Later versions change only how commands
+	// are applied, so upgrading to them doesn't refold any record.
+	NewestFold = EighthRules
 )
 
 // ErrUnknownFormat is returned for a record or an event in a format that this version can't read.
