@@ -15,7 +15,7 @@ import (
 // areIdempotent reports whether a write of the given events may be executed twice.
 func areIdempotent(events []event.SubjectEvent) bool {
 	return !slices.ContainsFunc(events, func(e event.SubjectEvent) bool {
-		return !e.Event.IsSafeToRepeat()
+		return !e.Event.IsSafeToRetry()
 	})
 }
 

@@ -100,7 +100,7 @@
 // that were consumed there. It never adds a consent.
 //
 // Linked ids are merged at write time by [LinkedID.Served], which detects replays exactly from
-// their histories. Aliases are merged at check time by [Record.WithFurtherIDs], which has only
+// their histories. Aliases are merged at check time by [Record.WithAliases], which has only
 // their records, and detects replays by short hashes.
 //
 // An id is reassigned when it passes to another person, as a phone number does. The caller records
@@ -140,14 +140,6 @@
 //	late         older than the newest event in the record
 //	global       applies to all permissions (NameID 0)
 //	borrowed     copied from another id of the person by a merge
-//
-// Some released names keep an older term:
-//
-//	Repeat, Restate      replay; in IsSafeToRepeat, a retry
-//	Form                 submission
-//	Lifting              revocation
-//	Handover, GivenUp    reassignment
-//	FurtherIDs           aliases
 //
 // # Reading the source
 //

@@ -213,8 +213,8 @@ type testLedger struct {
 	c       FoldContext
 	erased  map[LookupKey]consent.Time // mirrors the store's erased evidence
 	// forgotten holds the times of erased attribute events that contained a guardian's answer.
-	forgotten   map[consent.Time]bool
-	erasedForms []ErasedForm
+	forgotten         map[consent.Time]bool
+	erasedSubmissions []ErasedSubmission
 }
 
 // erase retains the evidence keys of an event that an erasure removes.
@@ -229,8 +229,8 @@ func (l *testLedger) erase(e *event.Event) {
 	keys := Traces(e, Removal{IsErasure: true})
 	for _, form := range e.ReplayableParts() {
 		keys = append(keys, evidenceKey(&form))
-		if hash := FormHash(&form); hash != 0 {
-			l.erasedForms = append(l.erasedForms, ErasedForm{hash, form.OccurredAt})
+		if hash := SubmissionHash(&form); hash != 0 {
+			l.erasedSubmissions = append(l.erasedSubmissions, ErasedSubmission{hash, form.OccurredAt})
 		}
 	}
 	for _, key := range keys {
@@ -250,8 +250,8 @@ func (l *testLedger) remembered(events []event.Event) []event.Event {
 
 func (l *testLedger) write(e event.Event) event.Effect {
 	l.c.StoredTime = l.storedTime
-	l.c.ErasedForms = func() []ErasedForm { return l.erasedForms }
-	formsBefore := len(l.erasedForms)
+	l.c.ErasedSubmissions = func() []ErasedSubmission { return l.erasedSubmissions }
+	formsBefore := len(l.erasedSubmissions)
 	var effect event.Effect
 	keep := true
 	if !DependsOnHistory(&e, l.record) {
@@ -280,7 +280,7 @@ func (l *testLedger) write(e event.Event) event.Effect {
 		}
 		l.history = kept
 	}
-	if len(l.erasedForms) != formsBefore {
+	if len(l.erasedSubmissions) != formsBefore {
 		l.record = FoldHistory(l.history, l.c)
 	}
 	return effect

@@ -26,9 +26,9 @@ type FoldContext struct {
 	//     id, so that their replays are detected (see LookupKeyOf, Traces and ErasedSales);
 	//   - the times computed from the histories of linked ids (see SharedTime).
 	StoredTime func(LookupKey) consent.Time
-	// ErasedForms returns the hashed proof references (such as form ids) and the times of the
+	// ErasedSubmissions returns the hashed proof references (such as form ids) and the times of the
 	// consents that StoredTime can find. It is nil if nothing was erased.
-	ErasedForms func() []ErasedForm
+	ErasedSubmissions func() []ErasedSubmission
 
 	// ignoresSharedTimes is set while shared times are recomputed, so that the stored results don't
 	// affect the new ones.

@@ -33,7 +33,7 @@ type LookupKey struct {
 func LookupKeyOf(e *event.Event) LookupKey {
 	return LookupKey{
 		Kind:       e.Kind,
-		Permission: e.FormPermission(),
+		Permission: e.FirstPermission(),
 		Reference:  e.Evidence.Reference,
 		Method:     e.Evidence.Method,
 		Source:     e.Evidence.Source,
@@ -88,11 +88,11 @@ func statementKey(e *event.Event) LookupKey {
 	case evidence.Reference != "":
 		// One document may prove several consents, so the time of the proven consent is part of the
 		// key.
-		return encodeKey(e.Kind, [2]int64{int64(e.GrantAt)}, e.FormPermission(), evidence.Reference)
+		return encodeKey(e.Kind, [2]int64{int64(e.GrantAt)}, e.FirstPermission(), evidence.Reference)
 	default:
 		// Without a reference, the remaining evidence fields identify the proof.
 		numbers := [2]int64{int64(e.GrantAt), int64(evidence.Method)}
-		return encodeKey(e.Kind, numbers, e.FormPermission(), evidence.Source, evidence.NoticeHash)
+		return encodeKey(e.Kind, numbers, e.FirstPermission(), evidence.Source, evidence.NoticeHash)
 	}
 }
 

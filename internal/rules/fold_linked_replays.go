@@ -128,7 +128,7 @@ func (s *statements) timeOfProof(proof *event.Event) consent.Time {
 	for i := range s.events {
 		ev := &s.events[i]
 		isBetween := first <= ev.OccurredAt && ev.OccurredAt <= proof.OccurredAt
-		isOptOut := ev.Kind.IsOptOut() && ev.Covers(proof.FormPermission())
+		isOptOut := ev.Kind.IsOptOut() && ev.Covers(proof.FirstPermission())
 		if isBetween && isOptOut && isEffective(s.events, s.retractedBy, i) {
 			return first
 		}

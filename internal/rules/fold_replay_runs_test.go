@@ -12,7 +12,7 @@ import (
 )
 
 // withoutReplayRuns returns a copy of history that keeps only the first and last event of each run
-// of duplicates, as defined by IsEncodedRepeat. Retracted events and events at the given time are
+// of duplicates, as defined by IsEncodedReplay. Retracted events and events at the given time are
 // always kept. That time also splits a run in two, as a late event does in the store.
 func withoutReplayRuns(history []event.Event, at consent.Time) (short []event.Event) {
 	retracted := map[event.ID]bool{}
@@ -25,7 +25,7 @@ func withoutReplayRuns(history []event.Event, at consent.Time) (short []event.Ev
 		switch data := event.AppendEvent(nil, e); {
 		case e.OccurredAt == at || retracted[e.ID()]:
 			row, first = 0, nil
-		case event.IsEncodedRepeat(data, first) && !isSplit:
+		case event.IsEncodedReplay(data, first) && !isSplit:
 			row++
 		default:
 			row, first = 1, data

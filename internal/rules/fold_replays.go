@@ -22,13 +22,13 @@ func IsReplayOf(e *event.Event, original *event.Event) bool {
 	return e.IsReplayable() && slices.ContainsFunc(original.ReplayableParts(), hasSameKey)
 }
 
-// Restates reports whether previous, an earlier event from the same source, may repeat or
+// MayRepeatOrContradict reports whether previous, an earlier event from the same source, may repeat or
 // contradict e. Only such events matter in deciding whether e is a replay. For attributes, only the
 // reference and scope are compared.
 //
-// The fold has its own comparisons, which unlike Restates ignore Evidence.Method: sources.lastValue
+// The fold has its own comparisons, which unlike MayRepeatOrContradict ignore Evidence.Method: sources.lastValue
 // for attributes, and Event.overlaps for revocations.
-func Restates(e *event.Event, previous *event.Event) bool {
+func MayRepeatOrContradict(e *event.Event, previous *event.Event) bool {
 	sharesName := sharesName(e, previous)
 
 	switch {

@@ -191,7 +191,7 @@ func (s *sources) renewals(revocation *event.Event, related []int, since consent
 // overlaps reports whether the revocation e and another revocation or blocking event overlap in
 // kind and scope. The method is ignored.
 func overlaps(e *event.Event, other *event.Event) bool {
-	if !slices.Contains(e.RestatedKinds(), other.Kind) || !sharesName(e, other) {
+	if !slices.Contains(e.KindsToCompare(), other.Kind) || !sharesName(e, other) {
 		return false
 	}
 	if other.Kind != e.Kind {

@@ -20,10 +20,10 @@ import (
 
 // isBareRevocation reports whether the event lifts a blocking event, and has no reference.
 func isBareRevocation(e *event.Event) bool {
-	// RestatedKinds is non-empty only for attributes and for revocations without a reference, so
+	// KindsToCompare is non-empty only for attributes and for revocations without a reference, so
 	// exclude attributes. An event that records grounds for overriding an objection counts as a
 	// revocation.
-	return e.Kind != event.AttributesSet && e.MayAllow() && len(e.RestatedKinds()) > 0
+	return e.Kind != event.AttributesSet && e.MayAllow() && len(e.KindsToCompare()) > 0
 }
 
 // isLiftable reports whether a revocation can apply to events of this kind. That is true of all

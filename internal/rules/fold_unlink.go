@@ -128,7 +128,7 @@ func invalidatesAll(e *event.Event) bool {
 }
 
 // isUnlinkPlaceholder reports whether the event is a placeholder for an unlink lost in a restore
-// (see LostHandovers).
+// (see LostReassignments).
 func isUnlinkPlaceholder(e *event.Event) bool { return e.Kind == event.Invalidated && e.Timed }
 
 // endOfDate returns the latest time that an invalidation can have if it was sent with the same day
@@ -159,14 +159,14 @@ func isLateForReassignment(e *event.Event, r Record) bool {
 	return isUnlinkPlaceholder(e) || reassignsByDate(e, r) || precedesLink
 }
 
-// LostHandovers keeps reassigned ids reassigned across a restore. For each reassignment whose
+// LostReassignments keeps reassigned ids reassigned across a restore. For each reassignment whose
 // unlink isn't in survivors, the events that the restore keeps, it returns a placeholder
 // invalidation. The placeholder only removes the former owner's non-consent bases, such as a sale
 // or contract. The record must have been folded from history.
 //
 // Keeping the unlink would be simpler, but could remove opt-outs: the restore may also lose the
 // events that prevented a full reassignment.
-func LostHandovers(history []event.Event, own Record, survivors []Survivor) (placeholders []Survivor) {
+func LostReassignments(history []event.Event, own Record, survivors []Survivor) (placeholders []Survivor) {
 	if own.allInvalidatedAt() == 0 {
 		return nil
 	}
@@ -233,7 +233,7 @@ func (f *foldState) followsInvalidation(unlinkedAt consent.Time) bool {
 // isFullReassignment reports whether an unlink at the given time removes the former owner's
 // opt-outs from the id.
 func (f *foldState) isFullReassignment(unlinkedAt consent.Time) bool {
-	isInBetween := func(erased ErasedForm) bool {
+	isInBetween := func(erased ErasedSubmission) bool {
 		return f.record.allInvalidatedAt() < erased.At && erased.At <= unlinkedAt
 	}
 
@@ -255,7 +255,7 @@ func (f *foldState) isFullReassignment(unlinkedAt consent.Time) bool {
 	default:
 		// A consent between the invalidation and the unlink prevents a full reassignment, even if
 		// it has since been removed, for example by a restore.
-		return f.c.ErasedForms == nil || !slices.ContainsFunc(f.c.ErasedForms(), isInBetween)
+		return f.c.ErasedSubmissions == nil || !slices.ContainsFunc(f.c.ErasedSubmissions(), isInBetween)
 	}
 }
 
@@ -286,9 +286,9 @@ func (c *FoldContext) sharedUntil(unlinkedAt consent.Time) consent.Time {
 	return c.sharedTimeOr(unlinkedAt, unlinkKey(unlinkedAt))
 }
 
-// MayBeGivenUp reports whether the id may have been reassigned: all its consents were invalidated
+// MayBeReassigned reports whether the id may have been reassigned: all its consents were invalidated
 // at some time.
-func (r Record) MayBeGivenUp() bool { return r.allInvalidatedAt() != 0 }
+func (r Record) MayBeReassigned() bool { return r.allInvalidatedAt() != 0 }
 
 // isUntimedFullReassignment is the legacy version of isFullReassignment, for unlinks that aren't
 // Timed. It accepts any delay after the invalidation, provided that there was no link in between.

@@ -353,7 +353,7 @@ func (m *submissionMatcher) isUndatedHere(c consentEvent, at consent.Time) bool 
 // wasUndated reports whether the submission was imported without a date at or before the given
 // time. events are the history's events with the submission's reference.
 func wasUndated(c consentEvent, at consent.Time, events []*event.Event, history LinkedHistory) bool {
-	isFromList := func(e *event.Event) bool { return UndatedFormHash(e) != 0 && e.OccurredAt <= at }
+	isFromList := func(e *event.Event) bool { return UndatedSubmissionHash(e) != 0 && e.OccurredAt <= at }
 	if slices.ContainsFunc(events, isFromList) {
 		return true
 	}
@@ -403,7 +403,7 @@ func (m *submissionMatcher) producedGrant(c consentEvent, theirs grant) bool {
 	}
 
 	isSubmitted := func(e *event.Event) bool {
-		return e.OccurredAt == theirs.at && submits(e, c.FormPermission())
+		return e.OccurredAt == theirs.at && submits(e, c.FirstPermission())
 	}
 	return slices.ContainsFunc(m.eventsOf(c), isSubmitted) || m.other.StoredTime(LookupKeyOf(c)) == theirs.at
 }
@@ -461,7 +461,7 @@ func (m *submissionMatcher) hasUnmatchedUse(c consentEvent, g grant, other Recor
 	return slices.ContainsFunc(events, func(use *event.Event) bool {
 		hadGrant := first < end && other.grant(first).at <= use.OccurredAt
 		lacksGrant := func(permission string) bool {
-			return (permission == c.FormPermission() && !hadGrant) || !isSubmitted(permission)
+			return (permission == c.FirstPermission() && !hadGrant) || !isSubmitted(permission)
 		}
 		return use.Kind == event.Used && slices.ContainsFunc(use.Scope.Permissions, lacksGrant) &&
 			!m.isRetracted(use)
@@ -497,7 +497,7 @@ func (m *submissionMatcher) hasUsedReplay(c consentEvent, r, other Record, index
 	for i, end := other.grantsOf(g.permission); i < end; i++ {
 		theirs := other.grant(i)
 		isReplay := func(e *event.Event) bool {
-			return e.OccurredAt == theirs.at && e.MayBeReplay() && submits(e, c.FormPermission())
+			return e.OccurredAt == theirs.at && e.MayBeReplay() && submits(e, c.FirstPermission())
 		}
 		if theirs.at <= g.at || !other.isUsed(i) || !slices.ContainsFunc(m.eventsOf(c), isReplay) {
 			continue

@@ -20,8 +20,8 @@ type Footprint struct {
 	// OptOuts lists the permissions and purposes with a refusal or withdrawal. It also lists
 	// permissions with a Used event, which ends a single-use consent.
 	OptOuts []event.NameID
-	// Forms holds the hashes of the consents' references, as Event.FormHash returns them.
-	Forms []uint16
+	// Submissions holds the hashes of the consents' references, as Event.SubmissionHash returns them.
+	Submissions []uint16
 }
 
 // Footprint fills f, reusing its slices, and reports whether f describes the whole record. That is
@@ -29,10 +29,10 @@ type Footprint struct {
 // everything, or dates that the person set.
 func (r Record) Footprint(t *policy.Tenant, f *Footprint) (isComplete bool) {
 	*f = Footprint{
-		Newest:   r.Newest(),
-		Consents: f.Consents[:0],
-		OptOuts:  f.OptOuts[:0],
-		Forms:    f.Forms[:0],
+		Newest:      r.Newest(),
+		Consents:    f.Consents[:0],
+		OptOuts:     f.OptOuts[:0],
+		Submissions: f.Submissions[:0],
 	}
 
 	for i := range r.grantCount() {
@@ -96,7 +96,7 @@ func (f *Footprint) addFact(word uint64, names *event.Names) bool {
 
 func (f *Footprint) addForm(hash referenceHash) {
 	if hash&hashMask != 0 {
-		f.Forms = append(f.Forms, uint16(hash&hashMask))
+		f.Submissions = append(f.Submissions, uint16(hash&hashMask))
 	}
 }
 
@@ -105,7 +105,7 @@ func (f *Footprint) addForm(hash referenceHash) {
 type UntimedConsent struct {
 	Permission *policy.Permission // nil if the policy doesn't declare it
 	At         consent.Time       // arrival time or, for an import, the date of the list
-	Form       uint16             // hash of the consent's evidence reference, or zero
+	Submission uint16             // hash of the consent's evidence reference, or zero
 	// YieldsToOptOuts is set if an opt-out under one of the person's aliases overrides the consent,
 	// even if the opt-out has an earlier timestamp.
 	YieldsToOptOuts bool
@@ -129,7 +129,7 @@ func (r Record) UntimedConsents(p *policy.Policy) iter.Seq[UntimedConsent] {
 
 			untimed := UntimedConsent{
 				At:              g.at,
-				Form:            uint16(hash & hashMask),
+				Submission:      uint16(hash & hashMask),
 				YieldsToOptOuts: isUndated || hash == hashLacksTime,
 				Permission:      p.PermissionByID(g.permission),
 			}

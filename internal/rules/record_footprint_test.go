@@ -30,7 +30,7 @@ func TestFootprint(t *testing.T) {
 	newsIDs, adsIDs := []event.NameID{f.permission(t, news).ID}, []event.NameID{f.permission(t, "ads").ID}
 
 	consent, ofString := grantOn(1, news), grantOn(1, "ads", endsAsString)
-	forms := []uint16{FormHash(&consent)}
+	forms := []uint16{SubmissionHash(&consent)}
 	withdrawalOf := func(s event.Scope) event.Event { return withScope(eventOn(event.Withdrawn, 2), s) }
 
 	for _, c := range []struct {
@@ -38,10 +38,10 @@ func TestFootprint(t *testing.T) {
 		events []event.Event
 		want   *Footprint // nil if the footprint is expected to be incomplete
 	}{
-		{"consent", []event.Event{consent}, &Footprint{Newest: onDay(1), Consents: newsIDs, Forms: forms}},
+		{"consent", []event.Event{consent}, &Footprint{Newest: onDay(1), Consents: newsIDs, Submissions: forms}},
 		{
 			"confirmed consent", []event.Event{consent, eventOn(event.Confirmed, 2, news)},
-			&Footprint{Newest: onDay(2), Consents: newsIDs, Forms: forms},
+			&Footprint{Newest: onDay(2), Consents: newsIDs, Submissions: forms},
 		},
 		{
 			"consent without proof", []event.Event{grantOn(1, news, noProof)},
@@ -53,11 +53,11 @@ func TestFootprint(t *testing.T) {
 		},
 		{
 			"withdrawn consent", []event.Event{consent, eventOn(event.Withdrawn, 2, news)},
-			&Footprint{Newest: onDay(2), OptOuts: newsIDs, Forms: forms},
+			&Footprint{Newest: onDay(2), OptOuts: newsIDs, Submissions: forms},
 		},
 		{
 			"used consent", []event.Event{consent, eventOn(event.Used, 2, news)},
-			&Footprint{Newest: onDay(2), Consents: newsIDs, OptOuts: newsIDs, Forms: forms},
+			&Footprint{Newest: onDay(2), Consents: newsIDs, OptOuts: newsIDs, Submissions: forms},
 		},
 		{
 			"purpose", []event.Event{withdrawalOf(event.Scope{Purposes: []string{"news"}})},
@@ -66,7 +66,7 @@ func TestFootprint(t *testing.T) {
 		{
 			"TC string", []event.Event{ofString},
 			&Footprint{
-				Newest: onDay(1), StringsEnd: ofString.Terms.ExpiresAt, Consents: adsIDs, Forms: forms,
+				Newest: onDay(1), StringsEnd: ofString.Terms.ExpiresAt, Consents: adsIDs, Submissions: forms,
 			},
 		},
 
@@ -94,7 +94,7 @@ func TestFootprint(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			// Start with stale values, which Footprint must overwrite.
-			got := Footprint{StringsEnd: 9, Consents: []event.NameID{9}, OptOuts: []event.NameID{9}, Forms: []uint16{9}}
+			got := Footprint{StringsEnd: 9, Consents: []event.NameID{9}, OptOuts: []event.NameID{9}, Submissions: []uint16{9}}
 
 			isComplete := FoldHistory(c.events, f.c).Footprint(tenant, &got)
 			if isComplete != (c.want != nil) {
@@ -102,7 +102,7 @@ func TestFootprint(t *testing.T) {
 					isComplete, c.want != nil, got)
 			}
 
-			got.Consents, got.Forms = slices.Compact(got.Consents), slices.Compact(got.Forms)
+			got.Consents, got.Submissions = slices.Compact(got.Consents), slices.Compact(got.Submissions)
 			if diff := cmp.Diff(c.want, &got, cmpopts.EquateEmpty()); isComplete && diff != "" {
 				t.Errorf("Footprint() mismatch (-want +got):\n%s", diff)
 			}
@@ -121,7 +121,7 @@ func TestUntimedConsents(t *testing.T) {
 
 	isStamped := func(e *event.Event) { e.Stamped = true }
 	isUndated := func(e *event.Event) { e.Undated = true }
-	p, form := f.permission(t, news), FormHash(new(grantOn(1, news)))
+	p, form := f.permission(t, news), SubmissionHash(new(grantOn(1, news)))
 
 	for _, c := range []struct {
 		name   string

@@ -40,8 +40,8 @@ func (r Record) revocations() []uint64 {
 	return r.factsFrom(factKey(factSubject, revocationFacts), factKey(factSubject, submissionFacts))
 }
 
-// HasLiftings reports whether the record has a revocation of an opt-out or a restriction.
-func (r Record) HasLiftings() bool {
+// HasRevocations reports whether the record has a revocation of an opt-out or a restriction.
+func (r Record) HasRevocations() bool {
 	return slices.ContainsFunc(r.facts(), func(word uint64) bool {
 		kind, id, _ := factOf(word)
 		return isRevocation(kind, id)
@@ -118,7 +118,7 @@ func (f *foldState) rememberRevocation(id event.NameID, at consent.Time) {
 
 // withRevocationsDatedBy backdates each revocation that was first sent under an alias, whose record
 // is other. That way, a replay can't lift an opt-out made in between. Revocations without a
-// reference are left to WithFurtherIDs. For linked ids, the store does the same from the histories.
+// reference are left to WithAliases. For linked ids, the store does the same from the histories.
 func (r Record) withRevocationsDatedBy(other Record) Record {
 	for _, word := range r.revocations() {
 		_, id, arrived := factOf(word)
@@ -130,14 +130,14 @@ func (r Record) withRevocationsDatedBy(other Record) Record {
 	return r
 }
 
-// WithFurtherIDs returns r with the blocking events of a check's aliases merged in (see
+// WithAliases returns r with the blocking events of a check's aliases merged in (see
 // WithDenialsOf). The aliases needn't be linked. It also backdates revocations that have no
 // reference and were first sent under an alias, as the store does for linked ids.
 //
 // For example, a CRM sends "no objection" under Anna's address every night. She objects, and the
 // CRM then switches to her customer number. The event is new for that id, but must not lift the
 // objection.
-func (r Record) WithFurtherIDs(others []Record, t *policy.Tenant) Record {
+func (r Record) WithAliases(others []Record, t *policy.Tenant) Record {
 	if len(others) == 0 {
 		return r
 	}

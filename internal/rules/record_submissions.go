@@ -95,25 +95,25 @@ func (h referenceHash) ofUse() uint16 {
 // consent was first imported without a date. The result is non-zero, and differs from h.
 func (h referenceHash) ofUndated() referenceHash { return (h&hashMask+hashMask/2)%hashMask + 1 }
 
-// ErasedForm is a submission whose evidence was erased.
-type ErasedForm struct {
-	// Hash is the result of Event.FormHash or Event.UndatedFormHash.
+// ErasedSubmission is a submission whose evidence was erased.
+type ErasedSubmission struct {
+	// Hash is the result of Event.SubmissionHash or Event.UndatedSubmissionHash.
 	Hash uint16
 	At   consent.Time
 }
 
-// FormHash returns a hash of a consent's reference. It returns zero without a reference, and for
+// SubmissionHash returns a hash of a consent's reference. It returns zero without a reference, and for
 // other events.
-func FormHash(e *event.Event) uint16 {
+func SubmissionHash(e *event.Event) uint16 {
 	if e.Kind != event.Granted {
 		return 0
 	}
 	return uint16(newReferenceHash(e) & hashMask)
 }
 
-// UndatedFormHash returns a second hash of the event's reference. A record stores it to remember
+// UndatedSubmissionHash returns a second hash of the event's reference. A record stores it to remember
 // that the consent was imported without a date. It is zero if the event needs no such hash.
-func UndatedFormHash(e *event.Event) uint16 {
+func UndatedSubmissionHash(e *event.Event) uint16 {
 	// Consents from TC strings don't need the hash, because their replays are already flagged as
 	// undated.
 	if !isSubmission(e) || !e.Undated || isFromString(e) {
@@ -324,7 +324,7 @@ func (f *foldState) keepReference(ev *event.Event) {
 
 	// Remember that the consent was imported without a date, so that its replays are treated as
 	// undated too. Do so even if the consent was ignored under this id.
-	f.rememberSubmission(referenceHash(UndatedFormHash(ev)), ev.OccurredAt)
+	f.rememberSubmission(referenceHash(UndatedSubmissionHash(ev)), ev.OccurredAt)
 
 	// Skip a hash that is already stored in a grant or fact.
 	hash := newReferenceHash(ev)
@@ -339,7 +339,7 @@ func (f *foldState) keepReference(ev *event.Event) {
 		}
 	}
 
-	// After an erasure, a refold may also add this submission from FoldContext.ErasedForms, whose
+	// After an erasure, a refold may also add this submission from FoldContext.ErasedSubmissions, whose
 	// hashes never have hashLacksTime. Clear the flag, so that the submission isn't stored twice.
 	if f.record.ErasedAt() != 0 {
 		hash &= hashMask
@@ -348,7 +348,7 @@ func (f *foldState) keepReference(ev *event.Event) {
 }
 
 // reduceToErasedHashes clears the hashLacksTime flag in all stored reference hashes. Once erased
-// events are deleted, the hashes are rebuilt from ErasedForm values, which lack the flag, and the
+// events are deleted, the hashes are rebuilt from ErasedSubmission values, which lack the flag, and the
 // record must come out the same. The record must have no grants, because only they need the flag.
 func (f *foldState) reduceToErasedHashes() {
 	// Facts with hashLacksTime sort last.
@@ -367,17 +367,17 @@ func (f *foldState) reduceToErasedHashes() {
 // keepErasedSubmissions adds the reference hashes and times of erased consents to the record, so
 // that their replays are still recognized.
 func (f *foldState) keepErasedSubmissions() {
-	if f.c.ErasedForms == nil {
+	if f.c.ErasedSubmissions == nil {
 		return
 	}
-	for _, erased := range f.c.ErasedForms() {
+	for _, erased := range f.c.ErasedSubmissions() {
 		f.rememberSubmission(referenceHash(erased.Hash), erased.At)
 	}
 }
 
-// WithErasedForms returns the record with the reference hashes and times of erased consents
-// (c.ErasedForms) added. If nothing changes, it returns r itself, with the same revision.
-func (r Record) WithErasedForms(c FoldContext) Record {
+// WithErasedSubmissions returns the record with the reference hashes and times of erased consents
+// (c.ErasedSubmissions) added. If nothing changes, it returns r itself, with the same revision.
+func (r Record) WithErasedSubmissions(c FoldContext) Record {
 	if !r.canHoldSubmissions() {
 		return r
 	}

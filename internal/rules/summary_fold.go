@@ -379,9 +379,9 @@ func (c *FoldContext) hasErased(ev *event.Event) bool {
 	}
 
 	// Also report a match if the submission's short hash collides with an erased submission's.
-	hash := FormHash(ev)
-	hasSameHash := func(erased ErasedForm) bool { return erased.Hash == hash }
-	return hash != 0 && c.ErasedForms != nil && slices.ContainsFunc(c.ErasedForms(), hasSameHash)
+	hash := SubmissionHash(ev)
+	hasSameHash := func(erased ErasedSubmission) bool { return erased.Hash == hash }
+	return hash != 0 && c.ErasedSubmissions != nil && slices.ContainsFunc(c.ErasedSubmissions(), hasSameHash)
 }
 
 // loadFromSummary restores the submission and reference state for the given keys, as if the whole
@@ -467,7 +467,7 @@ func (c *FoldContext) orderMatters(
 	case history.At >= ev.OccurredAt:
 		// A late withdrawal must not cancel a newer consent.
 		return true
-	case r.HasLiftings() && len(r.termFacts()) > 0:
+	case r.HasRevocations() && len(r.termFacts()) > 0:
 		// The record has both revoked opt-outs and consents with start or end dates. Which dates
 		// outlive a blocking event depends on which revocations came before it (see coveredEnds).
 		return true

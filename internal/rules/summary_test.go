@@ -25,7 +25,7 @@ func TestSummaryFoldsLikeHistory(t *testing.T) {
 			e.Recorded.Index = uint64(at)
 			before, history := slices.Clone(l.record), slices.Clone(l.history)
 			l.c.StoredTime = l.storedTime
-			l.c.ErasedForms = func() []ErasedForm { return l.erasedForms }
+			l.c.ErasedSubmissions = func() []ErasedSubmission { return l.erasedSubmissions }
 			wantKeep := true
 			var wantRecord Record
 			var wantEffect event.Effect

@@ -51,7 +51,7 @@ func (p Pseudonymizer) hashEvidence(subject Key, k rules.LookupKey) Key {
 	return p.hash(appendBytes(text, []byte(k.Reference)))
 }
 
-// formEvidence converts the 16-bit hash of an erased consent (see rules.ErasedForm) to a Key, so
+// formEvidence converts the 16-bit hash of an erased consent (see rules.ErasedSubmission) to a Key, so
 // that it can be stored alongside the full 128-bit evidence hashes. The Key's first word is zero,
 // which distinguishes it from those hashes.
 func formEvidence(hash uint16) Key { return Key{0, uint64(hash)} }
@@ -80,10 +80,10 @@ func (p Pseudonymizer) firstErased(
 	return earliest(timeOf(p.hashForm(subject, key)), timeOf(p.hashEvidence(subject, key)))
 }
 
-// erasedForms implements rules.FoldContext.ErasedForms: the returned function lists the 16-bit
+// erasedForms implements rules.FoldContext.ErasedSubmissions: the returned function lists the 16-bit
 // hashes of the subject's erased consents, each with its earliest time.
-func (txn *entryTxn) erasedForms(subject Key, s *pendingSubject) func() []rules.ErasedForm {
-	return func() []rules.ErasedForm {
+func (txn *entryTxn) erasedForms(subject Key, s *pendingSubject) func() []rules.ErasedSubmission {
+	return func() []rules.ErasedSubmission {
 		if len(s.newHashes) == 0 && !txn.hasHashes(subject, s) {
 			return nil
 		}
@@ -112,10 +112,10 @@ func (txn *entryTxn) erasedForms(subject Key, s *pendingSubject) func() []rules.
 }
 
 // formList converts a map from formEvidence keys to timestamps into a list sorted by hash.
-func formList(firsts map[Key]consent.Time) (list []rules.ErasedForm) {
+func formList(firsts map[Key]consent.Time) (list []rules.ErasedSubmission) {
 	for _, key := range slices.SortedFunc(maps.Keys(firsts), compareKeys) {
 		hash := uint16(key[1])
-		list = append(list, rules.ErasedForm{Hash: hash, At: firsts[key]})
+		list = append(list, rules.ErasedSubmission{Hash: hash, At: firsts[key]})
 	}
 	return list
 }
@@ -216,14 +216,14 @@ func eraseEvidence(
 func keepSubmissionHashes(
 	txn *entryTxn, subject Key, s *pendingSubject, ev *event.Event, recorded consent.Time,
 ) {
-	var added []rules.ErasedForm
+	var added []rules.ErasedSubmission
 	keepForm := func(hash uint16, at consent.Time) {
 		if hash == 0 {
 			return
 		}
 		if first := txn.evidence(subject, s, formEvidence(hash)); first == 0 || first > at {
 			s.keepEvidence(formEvidence(hash), at, recorded)
-			added = append(added, rules.ErasedForm{Hash: hash, At: at})
+			added = append(added, rules.ErasedSubmission{Hash: hash, At: at})
 		}
 	}
 
@@ -240,10 +240,10 @@ func keepSubmissionHashes(
 
 		// Records use 16-bit hashes to recognize replays under linked ids. The hash is zero unless
 		// the event is a consent with a reference.
-		keepForm(rules.FormHash(&submission), at)
+		keepForm(rules.SubmissionHash(&submission), at)
 
 		if ev.Kind == event.Granted {
-			keepForm(rules.UndatedFormHash(&submission), submission.OccurredAt)
+			keepForm(rules.UndatedSubmissionHash(&submission), submission.OccurredAt)
 		}
 	}
 	if len(added) == 0 {
@@ -251,9 +251,9 @@ func keepSubmissionHashes(
 	}
 
 	// Pass only the added hashes. The record already contains the others, possibly thousands.
-	s.record = s.record.WithErasedForms(rules.FoldContext{
-		Index:       txn.index,
-		ErasedForms: func() []rules.ErasedForm { return added },
+	s.record = s.record.WithErasedSubmissions(rules.FoldContext{
+		Index:             txn.index,
+		ErasedSubmissions: func() []rules.ErasedSubmission { return added },
 	})
 }
 

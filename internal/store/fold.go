@@ -369,11 +369,11 @@ func (txn *entryTxn) foldContext(
 	key Key, s *pendingSubject, t *policy.Tenant,
 ) rules.FoldContext {
 	return rules.FoldContext{
-		Tenant:      t.Number,
-		Names:       t.Names,
-		Index:       txn.index,
-		Rules:       txn.rulesOf(s),
-		StoredTime:  txn.erasedAt(key, s),
-		ErasedForms: txn.erasedForms(key, s),
+		Tenant:            t.Number,
+		Names:             t.Names,
+		Index:             txn.index,
+		Rules:             txn.rulesOf(s),
+		StoredTime:        txn.erasedAt(key, s),
+		ErasedSubmissions: txn.erasedForms(key, s),
 	}
 }

@@ -263,7 +263,7 @@ func (b *backfill) markDormantUses(history []event.Event, foldCtx rules.FoldCont
 			// Skip a replayed consent. It counts from when it was first sent, so it doesn't
 			// reactivate a dormant consent.
 			if part.Kind == event.Granted {
-				form := [2]string{part.FormPermission(), part.Evidence.Reference}
+				form := [2]string{part.FirstPermission(), part.Evidence.Reference}
 				if isSent[form] && part.MayBeReplay() {
 					continue
 				}

@@ -125,13 +125,13 @@ func withRetractedForm(model *feeder, key Key, events []KeyedEvent) rules.Record
 	}
 
 	model.withFoldContext(key, func(in rules.FoldContext) {
-		in.ErasedForms = func() []rules.ErasedForm {
-			return []rules.ErasedForm{{Hash: rules.FormHash(form), At: form.OccurredAt}}
+		in.ErasedSubmissions = func() []rules.ErasedSubmission {
+			return []rules.ErasedSubmission{{Hash: rules.SubmissionHash(form), At: form.OccurredAt}}
 		}
 		if len(record) == 0 {
 			record = rules.EmptyRecord(in)
 		}
-		record = record.WithErasedForms(in)
+		record = record.WithErasedSubmissions(in)
 	})
 	return record
 }

@@ -245,7 +245,7 @@ func (txn *entryTxn) loadEvent(subject *pendingSubject, key, value []byte) error
 	// an import has to find it. Setting minSummarized to unlimited disables the skipping of
 	// duplicates.
 	mayBeInRun := isReadable && header.recordings == nil && txn.minSummarized != unlimited
-	isEqual := mayBeInRun && event.IsEncodedRepeat(encoded, run.first)
+	isEqual := mayBeInRun && event.IsEncodedReplay(encoded, run.first)
 	if isEqual && !subject.arrivedBeforeRun(key) && !txn.isRetracted(subject, key, encoded) {
 		// Buffer this duplicate in place of the previous one, because only the last is loaded.
 		run.leftOut = run.leftOut || len(run.key) > 0

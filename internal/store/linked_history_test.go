@@ -55,7 +55,7 @@ func collidingWith(reference string) string {
 	hashOf := func(reference string) uint16 {
 		e := granted(0, "stock")
 		e.Evidence.Reference = reference
-		return rules.FormHash(&e)
+		return rules.SubmissionHash(&e)
 	}
 	for i := 0; ; i++ {
 		if other := fmt.Sprint("other/", i); hashOf(other) == hashOf(reference) {
@@ -209,7 +209,7 @@ func TestOptOutSharesFormsOfLargeGroup(t *testing.T) {
 	r.say(stranger, event.Granted, "stock", "signup")
 
 	tenant := r.store.Head().Tenants[testTenant]
-	joined := r.record(stranger).WithFurtherIDs([]rules.Record{r.record(r.address)}, tenant)
+	joined := r.record(stranger).WithAliases([]rules.Record{r.record(r.address)}, tenant)
 	if decideAll(tenant, joined, r.stamp)["stock"].Allowed {
 		t.Error("Decide(stock) after a replayed consent = ALLOW, want DENY")
 	}
@@ -230,7 +230,7 @@ func TestAliasKnowsLastFormOfGroup(t *testing.T) {
 
 		tenant := r.store.Head().Tenants[testTenant]
 		for _, alias := range []Key{r.customer, r.address} {
-			joined := r.record(stranger).WithFurtherIDs([]rules.Record{r.record(alias)}, tenant)
+			joined := r.record(stranger).WithAliases([]rules.Record{r.record(alias)}, tenant)
 			if decideAll(tenant, joined, r.stamp)["stock"].Allowed {
 				t.Errorf("Decide(stock) after a withdrawal under %x, with alias %x = ALLOW, "+
 					"want DENY", withdrawing, alias)

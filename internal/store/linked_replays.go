@@ -63,7 +63,7 @@ func dateSharedEvents(txn *entryTxn) {
 
 	for _, key := range slices.SortedFunc(maps.Keys(concerned), compareKeys) {
 		d := sharedDater{txn: txn, key: key, subject: txn.subject(key)}
-		hasEarlierReference := d.subject.record.HasLiftings() && d.findEarlierRevocations()
+		hasEarlierReference := d.subject.record.HasRevocations() && d.findEarlierRevocations()
 		hasOtherTimes := d.updateSharedTimes()
 		if hasEarlierReference || hasOtherTimes {
 			d.refold()
@@ -240,7 +240,7 @@ func dateUnlinks(txn *entryTxn) {
 // whether an unlink passes the id to a new owner. Unlinks from then on must be reevaluated. It
 // returns zero if none is affected.
 func (s *pendingSubject) reassignmentsStaleFrom() consent.Time {
-	if s.links == nil || !s.record.MayBeGivenUp() {
+	if s.links == nil || !s.record.MayBeReassigned() {
 		return 0
 	}
 
@@ -293,7 +293,7 @@ func (d sharedDater) mayHaveSharedTimes() bool {
 	// Look for opt-outs under every linked id, and for hashes left by erased events. Check s.before
 	// too, because this transaction may have removed an opt-out that caused a replay to be
 	// backdated.
-	return s.record.HasLiftings() || s.record.HasOptOut() || s.before.HasOptOut() ||
+	return s.record.HasRevocations() || s.record.HasOptOut() || s.before.HasOptOut() ||
 		slices.ContainsFunc(s.links.others, hasOptOut) || txn.hasHashes(key, s)
 }
 

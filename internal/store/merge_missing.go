@@ -72,7 +72,7 @@ type proof struct {
 func proofsOf(ev *event.Event) (proofs []proof) {
 	for _, part := range ev.SplitByPermission() {
 		proofs = append(proofs, proof{
-			part.Kind, part.FormPermission(), part.Evidence.Source, part.Evidence.Reference,
+			part.Kind, part.FirstPermission(), part.Evidence.Source, part.Evidence.Reference,
 		})
 	}
 	return proofs

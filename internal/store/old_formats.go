@@ -81,7 +81,7 @@ func recordsReplays(writtenBy version.Rules) bool { return writtenBy < version.T
 func recordsReplayOf(txn *entryTxn, ev *event.Event) bool {
 	lacksTime := ev.Stamped || ev.Undated
 	isProof := ev.Kind == event.EvidenceAdded
-	isBareRevocation := ev.Kind != event.AttributesSet && len(ev.RestatedKinds()) > 0
+	isBareRevocation := ev.Kind != event.AttributesSet && len(ev.KindsToCompare()) > 0
 
 	mayBeReplay := lacksTime && (isProof || isBareRevocation)
 	return recordsReplays(txn.rules) || (txn.isOutdated() && mayBeReplay)

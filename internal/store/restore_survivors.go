@@ -246,14 +246,14 @@ func (k *survivorKeeper) applyCopiedHashes() error {
 		if len(s.record) == 0 {
 			s.record = rules.EmptyRecord(foldCtx)
 		}
-		s.record = s.record.WithErasedForms(foldCtx)
+		s.record = s.record.WithErasedSubmissions(foldCtx)
 		if !txn.isVeryLong(subject) {
 			redateReplays(txn, subject, s)
 		}
 
 		// Resolve the subject's links again, so that dateUnlinks recomputes when it was last
 		// linked. The copied times may be based on links that the restore dropped.
-		if s.links != nil && s.record.MayBeGivenUp() {
+		if s.links != nil && s.record.MayBeReassigned() {
 			regroupFrom(txn, []Key{subject}, event.MinTime)
 		}
 
@@ -408,7 +408,7 @@ func survivorsIn(
 	survivors := rules.Survivors(history, backup)
 
 	survivors = withRetracted(survivors, history)
-	survivors = append(survivors, rules.LostHandovers(history, replaced, survivors)...)
+	survivors = append(survivors, rules.LostReassignments(history, replaced, survivors)...)
 	return slices.DeleteFunc(survivors, func(survivor rules.Survivor) bool {
 		return survivor.Of < first || survivor.Of >= end
 	})
@@ -436,20 +436,20 @@ func (k *survivorKeeper) restoredEventsDuring(chunk []storedEvent) map[event.ID]
 // record, so that their replays aren't taken for new consents.
 func (k *survivorKeeper) addLostSubmissions(key Key, s *pendingSubject, tenantName string) {
 	foldCtx := rules.FoldContext{
-		Index:       k.index,
-		Rules:       k.txn.rulesOf(s),
-		ErasedForms: k.txn.erasedForms(key, s),
+		Index:             k.index,
+		Rules:             k.txn.rulesOf(s),
+		ErasedSubmissions: k.txn.erasedForms(key, s),
 	}
 
 	// If the subject has hashes but isn't in the backup, give it an empty record. Otherwise
 	// hasHashes would never find them.
 	if tenant := k.to.tenants()[tenantName]; tenant != nil && len(s.record) == 0 {
-		if len(s.newHashes) > 0 || len(foldCtx.ErasedForms()) > 0 {
+		if len(s.newHashes) > 0 || len(foldCtx.ErasedSubmissions()) > 0 {
 			foldCtx.Tenant = tenant.Number
 			s.record = rules.EmptyRecord(foldCtx)
 		}
 	}
-	s.record = s.record.WithErasedForms(foldCtx)
+	s.record = s.record.WithErasedSubmissions(foldCtx)
 }
 
 // writeSurvivor copies an event of k.subject to the restored state, with its pre-restore metadata.

@@ -185,7 +185,7 @@ func (c *linkedChange) changesPast(until consent.Time) bool {
 		// A Linked event blocks nothing, so it matters only if it could change whether the id
 		// counts as reassigned.
 		ev := change.event.event
-		if ev.Kind == event.Linked && !s.record.MayBeGivenUp() {
+		if ev.Kind == event.Linked && !s.record.MayBeReassigned() {
 			return false
 		}
 		return change.removed || s.record.SharesUntil(until, ev)
@@ -305,7 +305,7 @@ func (m *linkMerger) linkedID(sharing link, shared rules.Record) rules.LinkedID 
 // this saves one fold per former link.
 func (m *linkMerger) sharesNothing(l link) bool {
 	subject := m.txn.subject(l.Key)
-	if l.IsCurrent() || !subject.record.MayBeGivenUp() {
+	if l.IsCurrent() || !subject.record.MayBeReassigned() {
 		return false
 	}
 	hasHashes := len(subject.newHashes) > 0 || m.txn.hasHashes(l.Key, subject)
@@ -359,7 +359,7 @@ func (m *linkMerger) sharedBy(l link, tenant *policy.Tenant) rules.Record {
 // apply to an id that it was unlinked from. That is typical after a logout, and lets the caller
 // skip folding the history.
 func (m *linkMerger) sharesWholeHistory(former link, subject *pendingSubject) bool {
-	if subject.record.MayBeGivenUp() {
+	if subject.record.MayBeReassigned() {
 		return false
 	}
 	if subject.record.Newest() <= former.Until {

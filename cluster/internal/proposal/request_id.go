@@ -68,6 +68,6 @@ func DeriveRequestID(id backend.RequestID, at consent.Time) backend.RequestID {
 // IsSafeToReplay reports whether executing a write again later is harmless. Only such a write may
 // get a substitute request id. It is false for an empty write, which has no opt-out to protect.
 func IsSafeToReplay(write *store.WriteCommand) bool {
-	harms := func(keyed store.KeyedEvent) bool { return !keyed.Event.IsSafeToRepeat() }
+	harms := func(keyed store.KeyedEvent) bool { return !keyed.Event.IsSafeToRetry() }
 	return len(write.Events) > 0 && !slices.ContainsFunc(write.Events, harms)
 }

@@ -82,7 +82,7 @@ func (p *Person) Record(t *policy.Tenant) rules.Record {
 
 // Join returns r merged with the blocking events from the person's other records.
 func Join(t *policy.Tenant, r rules.Record, others ...rules.Record) rules.Record {
-	return r.WithFurtherIDs(others, t)
+	return r.WithAliases(others, t)
 }
 
 // LastChange returns the highest log index at which any of the records changed. The records are

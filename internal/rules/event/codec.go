@@ -167,11 +167,11 @@ func EventKindOf(data []byte) Kind {
 	return Kind(data[1])
 }
 
-// IsEncodedRepeat reports whether two encoded events are the same blocking event or revocation,
+// IsEncodedReplay reports whether two encoded events are the same blocking event or revocation,
 // apart from their timestamps. Such repeats only advance a timestamp in the record, so a reader may
 // skip all but the first and last of a consecutive series. Other kinds can't be skipped, because
 // each consent may add a grant, and each use may consume one.
-func IsEncodedRepeat(data, earlier []byte) bool {
+func IsEncodedReplay(data, earlier []byte) bool {
 	const headerBytes = 2 // version and kind
 
 	if kind := EventKindOf(data).rule(); !kind.denies && !kind.endsDenial {

@@ -230,9 +230,9 @@ func (e Event) IsDenial() bool {
 // MayAllow reports whether the event may turn DENY into ALLOW.
 func (e Event) MayAllow() bool { return e.Kind.rule().allows && !e.IsDenial() }
 
-// IsSafeToRepeat reports whether a retry does no harm, even if it writes the event a second time.
+// IsSafeToRetry reports whether a retry does no harm, even if it writes the event a second time.
 // That is true of blocking events, except an erasure, which would remove everything recorded since.
-func (e Event) IsSafeToRepeat() bool { return e.IsDenial() && e.Kind != Erased }
+func (e Event) IsSafeToRetry() bool { return e.IsDenial() && e.Kind != Erased }
 
 // OutlivesErasure reports whether the event still applies after a later erasure. This is true of:
 //   - blocking events and their revocations;

@@ -1,8 +1,8 @@
 package event
 
-// FormPermission returns the event's first permission, which is its only one after
+// FirstPermission returns the event's first permission, which is its only one after
 // SplitByPermission. It returns "" for event kinds that don't take permissions.
-func (e *Event) FormPermission() string {
+func (e *Event) FirstPermission() string {
 	if e.Kind.rule().scope != scopePermissions || len(e.Scope.Permissions) == 0 {
 		return ""
 	}
@@ -57,10 +57,10 @@ func (e *Event) IsReplayable() bool {
 // explicit time, and IsReplayable is true.
 func (e *Event) MayBeReplay() bool { return e.LacksTime() && e.IsReplayable() }
 
-// RestatedKinds returns the event kinds to look for among earlier events from e's source, to decide
+// KindsToCompare returns the event kinds to look for among earlier events from e's source, to decide
 // whether e is a replay. It returns nil if replays of e don't matter, or are detected by
 // Evidence.Reference instead.
-func (e *Event) RestatedKinds() []Kind {
+func (e *Event) KindsToCompare() []Kind {
 	if e.IsReplayable() {
 		return nil
 	}

@@ -41,7 +41,7 @@ func (c *Counter) Add(record rules.Record) {
 // arrival, which doesn't prevent deletion.
 func (c *Counter) showsUndatedConsent(record rules.Record) bool {
 	for untimed := range record.UntimedConsents(c.rules.tenant.Policy) {
-		if untimed.YieldsToOptOuts && untimed.Form != 0 {
+		if untimed.YieldsToOptOuts && untimed.Submission != 0 {
 			return true
 		}
 	}

@@ -447,7 +447,7 @@ func (p *pairs) answersOf(person int) (allowed questionSet) {
 		alone[id] = p.replica.record(p.key(person, id))
 	}
 	for id := range alone {
-		withAlias[id] = alone[id].WithFurtherIDs([]rules.Record{alone[1-id]}, t)
+		withAlias[id] = alone[id].WithAliases([]rules.Record{alone[1-id]}, t)
 	}
 
 	for i, q := range p.questions {

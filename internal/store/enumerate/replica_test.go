@@ -114,7 +114,7 @@ func (r *realReplica) record(key store.Key) rules.Record {
 
 // withAlias merges two records the way the server does for a check with --also.
 func (r *realReplica) withAlias(own, alias rules.Record) rules.Record {
-	return own.WithFurtherIDs([]rules.Record{alias}, r.tenant())
+	return own.WithAliases([]rules.Record{alias}, r.tenant())
 }
 
 func (r *realReplica) pastRecord(key store.Key, at consent.Time) (rules.Record, bool) {
