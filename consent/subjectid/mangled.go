@@ -175,3 +175,10 @@ func readScientific(mantissa, exponent string) (whole string, isExact bool) {
 	whole = first + fraction + strings.Repeat("0", places-len(fraction))
 	return whole, !mayBeRounded || written >= places
 }
+
+// Restored undoes common mangling of an id by other tools. For example, it returns "16" for
+// "16.0" and "16\n". Other ids are returned unchanged.
+func Restored(id string) string {
+	restored, _ := Restore(id)
+	return restored
+}

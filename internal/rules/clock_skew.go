@@ -13,7 +13,7 @@ import (
 //
 // This also applies to a consent under an id that is already linked when the opt-out arrives. The
 // opt-out is stored with the consent's timestamp, so resending the consent can't override it, even
-// after an erasure or undo. The timestamp that the caller sent is kept too (see SentAt). It
+// after an erasure or undo. The timestamp that the caller sent is kept too (see Event.SentAt). It
 // determines which linked ids the opt-out applies to, and which consents it cancels under ids that
 // are linked later.
 

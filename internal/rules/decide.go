@@ -62,7 +62,8 @@ func DecideWithin(p *policy.Permission, r Record, q Question, now Interval) (dec
 	// Advertising sent without consent must explain how to opt out (Sec. 7(3) no. 4 UWG, Art. 13(4)
 	// ePrivacy). Legitimate interest can allow electronic mail only under per-country rules.
 	// Without them, ruleChannel denies it.
-	mailsOnInterest := basis == consent.BasisLegitimateInterest && p.DirectMarketing && isElectronicMail(p)
+	mailsOnInterest := basis == consent.BasisLegitimateInterest && p.DirectMarketing &&
+		isElectronicMail(p)
 	if basis == consent.BasisExistingCustomer || mailsOnInterest {
 		decision.Obligations |= consent.ShowOptOut
 	}

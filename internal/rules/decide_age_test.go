@@ -24,7 +24,7 @@ func TestBirthdayOnLeapDay(t *testing.T) {
 	for age, want := range map[int]event.Date{16: dateOf(2024, 2, 29), 18: dateOf(2026, 3, 1)} {
 		got := dateOf(2008, 2, 29).Reaches(age, [2]byte{'D', 'E'})
 		if got != midnightIn(t, "Europe/Berlin", want) {
-			t.Errorf("Date{2008, 2, 29}.reaches(%d) = %s, want %v", age, got, want)
+			t.Errorf("Date{2008, 2, 29}.Reaches(%d) = %s, want %v", age, got, want)
 		}
 	}
 }

@@ -425,7 +425,7 @@ func TestPreparedDecidesTheSame(t *testing.T) {
 		want := s.decide()
 		s.p.Prepare(decisions)
 		if got := s.decide(); got != want {
-			t.Fatalf("Decide() after prepare() = %v, want %v", got, want)
+			t.Fatalf("Decide() after Prepare() = %v, want %v", got, want)
 		}
 	})
 	w := newFixture(t, rowsPolicy)

@@ -7,8 +7,8 @@ import (
 )
 
 // This file and decide_rules_bases.go define the decision table, which is shared by Decide, Explain
-// and docs/decisions.md. To add a reason, add its number and name to reason.go, a rule to the
-// table, and its messages to reason_sentences.go.
+// and docs/decisions.md. To add a reason, add its number and name to consent/reason.go, a rule to
+// the table, and its messages to reason_sentences.go.
 
 // ruleID is the index of a rule in the decision table. Rules are evaluated in this order.
 type ruleID uint8

@@ -41,10 +41,10 @@ type rule struct {
 	// advise computes a case-specific remedy and advice text. They override the static fields,
 	// unless the remedy is RemedyNone.
 	advise func(e *evaluation, b consent.Basis) (Remedy, string)
-	// IsOptOut is set if the person must not be asked for consent while the rule matches.
+	// isOptOut is set if the person must not be asked for consent while the rule matches.
 	isOptOut bool
 	// fault returns the policy validation error for a basis that this rule makes unusable (see
-	// policyFaults). It returns "" if the basis can still allow some people.
+	// table.Faults). It returns "" if the basis can still allow some people.
 	fault func(p *policy.Permission, b consent.Basis) string
 	// facts returns the values that the condition reads, each as "name = value".
 	facts func(e *evaluation, b consent.Basis) []string
@@ -140,7 +140,7 @@ type table struct {
 	byRecord [StateInvalidated + 2][allTraits + 1]ruleSet
 
 	// These sets contain the ALLOW rules, the rules with rule.ends set, and the rules with
-	// rule.IsOptOut set, respectively.
+	// rule.isOptOut set, respectively.
 	allowing, ending, optOuts ruleSet
 	// asking is the set of DENY rules whose remedy is to ask for consent, or to use another
 	// channel.
@@ -197,7 +197,7 @@ func (t *table) index(id ruleID) {
 }
 
 // ParsePolicy parses a YAML policy document (see docs/policy.md). It rejects unknown keys,
-// duplicate keys and contradictory settings, and returns a *Error with the line and a fix for
+// duplicate keys and contradictory settings, and returns a *policy.Error with the line and a fix for
 // each error. The policy has no version or NameIDs until Bind is called.
 func ParsePolicy(document []byte) (*policy.Policy, error) {
 	return ParsePolicyBy(document, version.NewestRules)
@@ -209,7 +209,7 @@ func ParsePolicyBy(document []byte, number version.Rules) (*policy.Policy, error
 	return policy.Parse(document, number, decisions)
 }
 
-// Candidates returns the rules that can match under p's settings. It implements Table.
+// Candidates returns the rules that can match under p's settings. It implements policy.Table.
 func (t *table) Candidates(p *policy.Permission) (all policy.Candidates) {
 	for basis, rules := range t.byBasis {
 		all[basis] = uint64(t.filterByPolicy(p, ruleSet(rules), consent.Basis(basis)))
@@ -230,14 +230,14 @@ func (t *table) filterByPolicy(p *policy.Permission, rules ruleSet, basis consen
 	// Iterate over the set bits, lowest first.
 	for left := rules; left != 0; left &= left - 1 {
 		id := ruleID(bits.TrailingZeros64(uint64(left)))
-		if pol := t.rules[id].policy; pol != nil && !pol(p, basis) {
+		if applies := t.rules[id].policy; applies != nil && !applies(p, basis) {
 			rules &^= 1 << id
 		}
 	}
 	return rules
 }
 
-// Faults returns the reasons why basis can never allow p. It implements Table.
+// Faults returns the reasons why basis can never allow p. It implements policy.Table.
 func (t *table) Faults(p *policy.Permission, basis consent.Basis) []string {
 	canMatch := t.filterByPolicy(p, ruleSet(t.byBasis[basis]), basis)
 

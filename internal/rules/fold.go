@@ -35,12 +35,12 @@ type FoldContext struct {
 	ignoresSharedTimes bool
 }
 
-// Fold applies event to r, and returns the new record and the event's effect. The event must be
+// Fold applies an event to r, and returns the new record and the event's effect. The event must be
 // newer than all events in the record (OccurredAt > r.Newest()). Fold doesn't modify r, and
 // allocates only the new record.
 //
 // Use FoldLate for events that depend on earlier events, which the record doesn't store (see
-// Event.DependsOnHistory).
+// DependsOnHistory).
 func Fold(r Record, ev event.Event, c FoldContext) (Record, event.Effect) {
 	f := newFoldState(r, maxAddedWords(&ev), c)
 	effect := f.apply(&ev)
@@ -150,7 +150,7 @@ func (c *FoldContext) hasReplayOf(history []event.Event, original *event.Event) 
 	return false
 }
 
-// latestTime returns the latest effective time of any part of event. A replay is backdated to its
+// latestTime returns the latest effective time of any part of ev. A replay is backdated to its
 // original, but its start and end dates may take effect at the replay's own timestamp.
 func (s *statements) latestTime(ev *event.Event) consent.Time {
 	if ev.Terms.IsLimited() || !s.c.mayBeReplay(ev) {

@@ -420,7 +420,7 @@ func attributeKeys(e *event.Event) (keys []LookupKey) {
 	return keys
 }
 
-// omitOldAttributes removes replayed and outdated attributes from event, and reports whether any of
+// omitOldAttributes removes replayed and outdated attributes from ev, and reports whether any of
 // them differs from the recorded value. For example, if support corrects Anna's birth date, the
 // CRM's nightly sync must not restore the old one.
 func (f *foldState) omitOldAttributes(ev *event.Event, replay *attributeReplay) (isSuperseded bool) {

@@ -179,7 +179,7 @@ func (s *statements) findFirsts() {
 	}
 }
 
-// isBetterOriginal reports whether event, rather than current, should count as the first occurrence
+// isBetterOriginal reports whether ev, rather than current, should count as the first occurrence
 // of their shared key. The earlier one usually wins.
 func isBetterOriginal(ev, current *event.Event) bool {
 	// An invalid consent gets no preference, because it adds no grant to the record.

@@ -27,7 +27,7 @@ func IsReplayOf(e *event.Event, original *event.Event) bool {
 // reference and scope are compared.
 //
 // The fold has its own comparisons, which unlike MayRepeatOrContradict ignore Evidence.Method: sources.lastValue
-// for attributes, and Event.overlaps for revocations.
+// for attributes, and overlaps for revocations.
 func MayRepeatOrContradict(e *event.Event, previous *event.Event) bool {
 	sharesName := sharesName(e, previous)
 

@@ -114,7 +114,7 @@ func (s *statements) appendAttributes(
 // sortMoments sorts moments by effective time, then by rank. Tied replays are ordered by their own
 // timestamps. The sort is otherwise stable.
 func sortMoments(moments []timelineStep, events []event.Event) {
-	// Event.rank breaks ties, and would put a replay that omits the start and end dates before the
+	// Event.Rank breaks ties, and would put a replay that omits the start and end dates before the
 	// consent that it repeats. To avoid that, consents with the same reference and time all get the
 	// highest rank among them. Invalid consents are excluded, because they are blocking events and
 	// must sort after the valid ones.
@@ -131,7 +131,7 @@ func sortMoments(moments []timelineStep, events []event.Event) {
 		}
 	}
 
-	// At equal times, a guardian's refusal must sort after an authorization. Event.rank can be the
+	// At equal times, a guardian's refusal must sort after an authorization. Event.Rank can be the
 	// same for both, if the authorizing event also sets another attribute to false. To break that
 	// tie without changing any other order, double all ranks and add 1 for the refusal.
 	rank := func(m timelineStep) int {
@@ -156,7 +156,7 @@ func sortMoments(moments []timelineStep, events []event.Event) {
 	})
 }
 
-// inOrder returns the indexes of events, sorted by OccurredAt. Event.rank breaks ties.
+// inOrder returns the indexes of events, sorted by OccurredAt. Event.Rank breaks ties.
 func inOrder(events []event.Event) []int {
 	indexes := make([]int, len(events))
 	for i := range indexes {

@@ -26,12 +26,12 @@ func ReasonSentences(r consent.Reason) Sentences {
 // share the reason, it uses the one that defines the Sentences.
 func ReasonSource(r consent.Reason) string { return decisions.rules[explainingRule(r)].source }
 
-// ReasonEvents returns the event kinds that the reason's Sentences refer to, most relevant first. Other
+// ReasonEvents returns the event kinds that the reason's sentences refer to, most relevant first. Other
 // events may have contributed to the decision by ruling out another basis. The result is empty if
 // the reason depends on attributes or on the policy.
 func ReasonEvents(r consent.Reason) []event.Kind { return ruleSentences[explainingRule(r)].about }
 
-// explainingRule returns the rule that defines the reason's Sentences, or ruleNone.
+// explainingRule returns the rule that defines the reason's sentences, or ruleNone.
 func explainingRule(r consent.Reason) ruleID {
 	for id := range ruleCount {
 		if decisions.reasons[id] == r && ruleSentences[id].says != (Sentences{}) {

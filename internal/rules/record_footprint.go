@@ -20,7 +20,7 @@ type Footprint struct {
 	// OptOuts lists the permissions and purposes with a refusal or withdrawal. It also lists
 	// permissions with a Used event, which ends a single-use consent.
 	OptOuts []event.NameID
-	// Submissions holds the hashes of the consents' references, as Event.SubmissionHash returns them.
+	// Submissions holds the hashes of the consents' references, as SubmissionHash returns them.
 	Submissions []uint16
 }
 

@@ -56,7 +56,7 @@ var factEvents = [factKinds]event.Kind{
 	MarkLiftedProfiling:    event.ObjectionLifted,
 }
 
-// IsOptOut reports whether facts of this kind store the time of an opt-out.
+// isOptOut reports whether facts of this kind store the time of an opt-out.
 func (k factKind) isOptOut() bool { return factEvents[k].IsOptOut() }
 
 // isSharedAcrossIDs reports whether facts of this kind store the time of a blocking event that

@@ -97,7 +97,7 @@ func (h referenceHash) ofUndated() referenceHash { return (h&hashMask+hashMask/2
 
 // ErasedSubmission is a submission whose evidence was erased.
 type ErasedSubmission struct {
-	// Hash is the result of Event.SubmissionHash or Event.UndatedSubmissionHash.
+	// Hash is the result of SubmissionHash or UndatedSubmissionHash.
 	Hash uint16
 	At   consent.Time
 }

@@ -77,7 +77,7 @@ func firstLinkAfter(history []event.Event, retractedBy []int, after consent.Time
 	return first
 }
 
-// answerTimes holds one timestamp per boolean attribute, in the order of Attributes.answers.
+// answerTimes holds one timestamp per boolean attribute, in the order of Attributes.Answers.
 type answerTimes [5]consent.Time
 
 // lastFalseAnswers returns when each boolean attribute was last set to false, ignoring retracted
@@ -116,7 +116,7 @@ func survivingAttributes(ev *event.Event, lastFalse answerTimes, backup Record) 
 	return kept
 }
 
-// mayRestrictIn reports whether event may remove permissions. history resolves retraction targets.
+// mayRestrictIn reports whether ev may remove permissions. history resolves retraction targets.
 func mayRestrictIn(history map[event.ID]*event.Event, ev *event.Event) bool {
 	if ev.Kind == event.Retracted {
 		// A retraction may remove a permission if the retracted event may have granted one. Assume
@@ -131,7 +131,7 @@ func mayRestrictIn(history map[event.ID]*event.Event, ev *event.Event) bool {
 	return ev.IsDenial() || ev.IsGuardianRefusal() || hasDates || ev.Kind.MayLimit()
 }
 
-// mayAllowIn reports whether event may grant a permission. A retraction may do so if its target in
+// mayAllowIn reports whether ev may grant a permission. A retraction may do so if its target in
 // history may remove permissions.
 func mayAllowIn(history map[event.ID]*event.Event, ev *event.Event) bool {
 	if ev.Kind != event.Retracted {

@@ -219,7 +219,7 @@ func (f *foldState) updateSummary(
 	}
 }
 
-// nextHistoryEntry returns the history-wide entry updated for event.
+// nextHistoryEntry returns the history-wide entry updated for ev.
 func nextHistoryEntry(ev *event.Event, entry SummaryEntry) SummaryEntry {
 	if ev.Kind == event.Retracted {
 		entry.Flags |= historyHasRetraction
@@ -246,7 +246,7 @@ func nextHistoryEntry(ev *event.Event, entry SummaryEntry) SummaryEntry {
 	return entry
 }
 
-// nextContentEntry adds event to the summary entry for its content hash, and returns the result.
+// nextContentEntry adds ev to the summary entry for its content hash, and returns the result.
 func nextContentEntry(ev *event.Event, entry SummaryEntry, isRetracted bool) SummaryEntry {
 	// Only the first event with this content sets the flag. Later ones are replays, which count as
 	// retracted if the first one is.

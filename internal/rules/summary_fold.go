@@ -303,7 +303,7 @@ func (c *FoldContext) hasUnclearTarget(
 	}
 }
 
-// hasUnclearOriginal reports whether event may replay an earlier event whose time and state can't
+// hasUnclearOriginal reports whether ev may replay an earlier event whose time and state can't
 // be determined from the summary entry.
 func hasUnclearOriginal(ev *event.Event, key *SummaryKey, entry SummaryEntry) bool {
 	switch {
@@ -366,7 +366,7 @@ func (c *FoldContext) hasErased(ev *event.Event) bool {
 	}
 
 	// Removed proofs, attributes and revocations without a reference are remembered under separate
-	// lookup keys: see Event.Traces.
+	// lookup keys: see Traces.
 	hasTrace := func(key LookupKey) bool { return c.storedTime(key) != 0 }
 	if ev.LacksTime() && slices.ContainsFunc(Traces(ev, Removal{}), hasTrace) {
 		return true

@@ -131,8 +131,8 @@ func updateSourceEntries(e *event.Event, summary map[SummaryKey]SummaryEntry, is
 	}
 }
 
-// sourceReplayFromSummary uses the summary to determine whether event, the newest in its history,
-// repeats an earlier event from the same source. found describes the repeated attributes. If event
+// sourceReplayFromSummary uses the summary to determine whether ev, the newest in its history,
+// repeats an earlier event from the same source. found describes the repeated attributes. If ev
 // exactly repeats a revocation, liftedAt is that revocation's time. If isEnough is false, the
 // caller must read the full history instead.
 func (c *FoldContext) sourceReplayFromSummary(

@@ -32,7 +32,7 @@ type Write struct {
 	// them by id instead of only by pseudonym.
 	Compared []string
 	// Import marks events from an imported list, which aren't corrected for clock skew (see
-	// Event.CorrectClockSkew).
+	// rules.CorrectClockSkew).
 	Import bool
 
 	// ImportNumber identifies an import that can be undone, or is 0. If it is set, Rows holds each

@@ -104,7 +104,7 @@ type EventDecoder struct {
 	names []string // backing array for the decoded name lists
 }
 
-// Decode is like DecodeEvent, but decodes into event. The result is valid only until data is
+// Decode is like DecodeEvent, but decodes into the given event. The result is valid only until data is
 // modified or Reset is called.
 func (d *EventDecoder) Decode(event *Event, data []byte) error {
 	*event = Event{}

@@ -47,15 +47,15 @@ const (
 )
 
 // DecodeUnlinkMode returns the mode of an unlink, given the event's list of ids.
-func DecodeUnlinkMode[ID any](ids []ID) UnlinkMode { return min(UnlinkMode(len(ids)), LeaveAndShare) }
+func DecodeUnlinkMode[T any](ids []T) UnlinkMode { return min(UnlinkMode(len(ids)), LeaveAndShare) }
 
 // EncodeUnlinkMode returns the list of linked ids to store in an unlink event: the event's own id, repeated
 // zero, one or two times depending on mode.
-func EncodeUnlinkMode[ID any](mode UnlinkMode, own ID) []ID {
+func EncodeUnlinkMode[T any](mode UnlinkMode, own T) []T {
 	if mode == Dissolve {
 		return nil
 	}
-	return slices.Repeat([]ID{own}, int(mode))
+	return slices.Repeat([]T{own}, int(mode))
 }
 
 // UnlinkMode returns what an unlink does to the id's links.

@@ -6,7 +6,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestUnlinkModeEncoding pins the encoding that all released versions store in the ledger.
+// TestUnlinkModeEncoding pins the encoding that all releases store in the ledger.
 func TestUnlinkModeEncoding(t *testing.T) {
 	stored := map[UnlinkMode][]string{Dissolve: nil, Leave: {"anna"}, LeaveAndShare: {"anna", "anna"}}
 	for mode, ids := range stored {

@@ -28,7 +28,7 @@ func MostPermissive() rules.Question {
 }
 
 // WithoutRecord returns the permissions that a person without a record gains and loses by a change
-// of policy, sorted. Neither list is nil. These answers don't depend on the time.
+// of the policy, sorted. Neither list is nil. These answers don't depend on the time.
 func WithoutRecord(from, to *policy.Policy) (allowed, denied []string) {
 	compared := New(from, to)
 	compared.Add(nil, nil, rules.Question{}, event.MinTime)

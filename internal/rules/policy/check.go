@@ -211,7 +211,7 @@ func (p *parser) addWarnings(d *draft) {
 	}
 }
 
-// CarriesMarketing reports whether any basis of the permission can allow direct marketing.
+// carriesMarketing reports whether any basis of the permission can allow direct marketing.
 func (p *Permission) carriesMarketing() bool {
 	return slices.ContainsFunc(p.Bases, CarriesMarketing)
 }

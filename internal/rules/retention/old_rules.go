@@ -29,7 +29,7 @@ func (t Tenant) CheckKeyStays(next *policy.Tenant) error {
 }
 
 // Rejects reports whether e must be dropped because it may replay a consent whose opt-out has since
-// been deleted. policy may be nil.
+// been deleted. The policy may be nil.
 func (t Tenant) Rejects(e *event.Event, pol *policy.Policy, now consent.Time) bool {
 	if !givesConsent(e) {
 		return false

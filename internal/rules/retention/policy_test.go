@@ -76,14 +76,14 @@ func TestCheckPolicy(t *testing.T) {
 	}
 }
 
-// requireFault checks that err is a PolicyError that contains want, or nil if want is empty.
+// requireFault checks that err is a *policy.Error that contains want, or nil if want is empty.
 func requireFault(t *testing.T, err error, want string) {
 	t.Helper()
 	_, isFault := errors.AsType[*policy.Error](err)
 	switch {
 	case want == "" && err == nil:
 	case want == "" || !isFault || !strings.Contains(err.Error(), want):
-		t.Errorf("CheckPolicy() = %v, want a PolicyError containing %q (nil if empty)", err, want)
+		t.Errorf("CheckPolicy() = %v, want a *policy.Error containing %q (nil if empty)", err, want)
 	}
 }
 
