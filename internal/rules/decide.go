@@ -266,7 +266,8 @@ func (eval *evaluation) rulesOutOtherBases(id ruleID, basis consent.Basis) bool 
 // otherwise. Bases that can't allow marketing are unaffected, so order emails based on a contract
 // are still allowed.
 func (eval *evaluation) marketingRule(basis consent.Basis) ruleID {
-	if !eval.permission.MayBeMarketing || eval.traits&withDenial == 0 || !policy.CarriesMarketing(basis) {
+	if !eval.permission.MayBeMarketing || eval.traits&withDenial == 0 ||
+		!policy.CarriesMarketing(basis) {
 		return ruleNone
 	}
 

@@ -117,7 +117,7 @@ func (eval *evaluation) hasLaterConsentToProfiling() bool {
 
 // isValidByItself reports whether the consent at position has started, hasn't expired, and meets
 // all of the permission's requirements.
-func (eval *evaluation) isValidByItself(theConsent grant, position int) bool {
+func (eval *evaluation) isValidByItself(g grant, position int) bool {
 	p := eval.permission
 	validFrom, expiresAt := eval.facts.terms(position, p.DoubleOptIn)
 	switch {
@@ -125,10 +125,10 @@ func (eval *evaluation) isValidByItself(theConsent grant, position int) bool {
 		return false
 	case expiresAt != 0 && eval.hasEnded(expiresAt):
 		return false
-	case p.ExpiresAfter != 0 && eval.hasEnded(theConsent.at+consent.Time(p.ExpiresAfter)):
+	case p.ExpiresAfter != 0 && eval.hasEnded(g.at+consent.Time(p.ExpiresAfter)):
 		return false
 	default:
-		return theConsent.meetsAllRequirements(eval.record, p, &eval.facts)
+		return g.meetsAllRequirements(eval.record, p, &eval.facts)
 	}
 }
 
@@ -224,7 +224,8 @@ func (eval *evaluation) unliftedOptOut(kind MarkKind) consent.Time {
 
 	latest := own.mark(kind)
 	for _, name := range record.formerNames(p) {
-		if at := consent.Time(record.fact(factKind(kind), name.ID)); at >= record.lastLifted(kind, name) {
+		at := consent.Time(record.fact(factKind(kind), name.ID))
+		if at >= record.lastLifted(kind, name) {
 			latest = max(latest, at)
 		}
 	}
@@ -246,7 +247,8 @@ func (eval *evaluation) objectionApplies(basis consent.Basis) bool {
 // permission or its purpose, or zero. A blanket revocation doesn't lift a withdrawal, because it
 // doesn't show that the person wants this permission again.
 func (eval *evaluation) lastLifted(kind MarkKind) consent.Time {
-	return eval.record.lastLifted(kind, policy.ScopeID{ID: eval.permission.ID, PurposeID: eval.permission.PurposeID})
+	scope := policy.ScopeID{ID: eval.permission.ID, PurposeID: eval.permission.PurposeID}
+	return eval.record.lastLifted(kind, scope)
 }
 
 // liftedBy maps each kind of blocking event to the kinds of revocation that lift it.

@@ -205,8 +205,8 @@ func ParsePolicy(document []byte) (*policy.Policy, error) {
 
 // ParsePolicyBy is like ParsePolicy, but uses the given rules version, and rejects keys that were
 // added later.
-func ParsePolicyBy(document []byte, number version.Rules) (*policy.Policy, error) {
-	return policy.Parse(document, number, decisions)
+func ParsePolicyBy(document []byte, rules version.Rules) (*policy.Policy, error) {
+	return policy.Parse(document, rules, decisions)
 }
 
 // Candidates returns the rules that can match under p's settings. It implements policy.Table.

@@ -13,16 +13,16 @@ import (
 
 // expiry returns the earlier of the consent's end date and its expiry under the policy, or zero.
 func (eval *evaluation) expiry() consent.Time {
-	p, theConsent := eval.permission, &eval.consent
+	p, current := eval.permission, &eval.consent
 	if p.ExpiresAfter == 0 {
-		return theConsent.ExpiresAt
+		return current.ExpiresAt
 	}
 
 	// For a consent string, recorded or in the request, expires_after is measured from the string's
 	// date.
-	stringDate := stringDate(p, theConsent.Since, theConsent.ValidFrom, theConsent.ExpiresAt)
-	start := cmp.Or(stringDate, theConsent.Since)
-	return earlier(theConsent.ExpiresAt, start+consent.Time(p.ExpiresAfter))
+	stringDate := stringDate(p, current.Since, current.ValidFrom, current.ExpiresAt)
+	start := cmp.Or(stringDate, current.Since)
+	return earlier(current.ExpiresAt, start+consent.Time(p.ExpiresAfter))
 }
 
 // dormancy returns how long after its last use a consent becomes dormant. The idle time must exceed
@@ -93,14 +93,14 @@ type validity struct{ from, until consent.Time }
 
 // validityIfUnused returns the validity period of the consent at position, assuming that it is
 // never used. The period therefore ends no later than when the consent goes dormant.
-func (eval *evaluation) validityIfUnused(theConsent grant, position int) validity {
+func (eval *evaluation) validityIfUnused(g grant, position int) validity {
 	p := eval.permission
 	from, until := eval.facts.terms(position, p.DoubleOptIn)
 	if p.ExpiresAfter > 0 {
-		until = earlier(until, theConsent.at+consent.Time(p.ExpiresAfter))
+		until = earlier(until, g.at+consent.Time(p.ExpiresAfter))
 	}
 	if p.DormantAfter > 0 {
-		until = earlier(until, theConsent.at+dormancy(p))
+		until = earlier(until, g.at+dormancy(p))
 	}
 	return validity{from, cmp.Or(until, event.MaxTime+1)}
 }
@@ -162,7 +162,8 @@ func (eval *evaluation) termsRule(basis consent.Basis) ruleID {
 // end dates were ignored.
 func (eval *evaluation) allowsApartFromTerms(basis consent.Basis) bool {
 	const otherRules = ownRules &^ (1<<ruleNotYetValid | 1<<ruleExpired)
-	return eval.allows(eval.firstMatchAmong(ruleSet(eval.byPolicy[basis])&eval.byRecord&otherRules, basis))
+	candidates := ruleSet(eval.byPolicy[basis]) & eval.byRecord & otherRules
+	return eval.allows(eval.firstMatchAmong(candidates, basis))
 }
 
 // terms returns the start and end dates of a permission's consent, narrowed by the dates of later

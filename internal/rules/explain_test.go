@@ -323,8 +323,8 @@ func TestRowsAreDocumented(t *testing.T) {
 	if text := diff.Diff(want, string(document)); *update {
 		err = os.WriteFile(path, []byte(want), 0o600)
 	} else if text != "" {
-		t.Errorf("docs/decisions.md is out of date; run go test ./internal/rules -run %s -update (-want "+
-			"+got):\n%s", t.Name(), text)
+		t.Errorf("docs/decisions.md is out of date; run go test ./internal/rules -run %s "+
+			"-update (-want +got):\n%s", t.Name(), text)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -445,7 +445,8 @@ func (f *foldState) isOldAttribute(
 	ev *event.Event, field attributeField, replay *attributeReplay, recorded *event.Attributes,
 ) bool {
 	sent := &ev.Attributes
-	overwrites := fieldValue(recorded, field) != 0 && fieldValue(recorded, field) != fieldValue(sent, field)
+	known := fieldValue(recorded, field)
+	overwrites := known != 0 && known != fieldValue(sent, field)
 
 	switch {
 	case onlyLimits(sent, field, recorded):
@@ -455,7 +456,7 @@ func (f *foldState) isOldAttribute(
 		// The source system is resending its last value, so ignore it. The exception is a contract
 		// attribute that was ignored earlier as a possible replay of erased data. It is accepted if
 		// it now comes with a sale made since the erasure.
-		wasDropped := field == fieldContract && fieldValue(recorded, field) == 0 && f.mayBeErased(field)
+		wasDropped := field == fieldContract && known == 0 && f.mayBeErased(field)
 		isNewSale := !replay.replayed.has(fieldLastSale) && f.hasSaleSinceErasure(ev)
 		return !wasDropped || !isNewSale
 	case !overwrites:
@@ -506,5 +507,6 @@ func (f *foldState) mayBeErased(field attributeField) bool {
 func (f *foldState) hasLaterSale(sent, recorded *event.Attributes) bool {
 	isAssumed := consent.Time(f.record.fact(factLastSale, 0))&saleDayBits == saleDayAssumed
 	isRemoval := *sent.LastSale == event.Date{}
-	return !isAssumed && !isRemoval && fieldValue(sent, fieldLastSale) < fieldValue(recorded, fieldLastSale)
+	isEarlier := fieldValue(sent, fieldLastSale) < fieldValue(recorded, fieldLastSale)
+	return !isAssumed && !isRemoval && isEarlier
 }

@@ -392,12 +392,13 @@ func WithDormant(e event.Event, p *policy.Policy, r Record) event.Event {
 			continue
 		}
 
-		theConsent := r.Consent(permission)
+		current := r.Consent(permission)
 
 		// Only a granted consent can be dormant. In other states, consent.Since isn't the time of a
 		// consent, but of a request for consent or a blocking event.
-		awakeUntil := max(theConsent.Since, theConsent.LastUsedAt) + consent.Time(permission.DormantAfter)
-		if theConsent.State == StateGiven && e.OccurredAt > awakeUntil {
+		lastActive := max(current.Since, current.LastUsedAt)
+		awakeUntil := lastActive + consent.Time(permission.DormantAfter)
+		if current.State == StateGiven && e.OccurredAt > awakeUntil {
 			e.Dormant = append(slices.Clip(e.Dormant), permission.Name)
 		}
 	}

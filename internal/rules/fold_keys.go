@@ -88,7 +88,8 @@ func statementKey(e *event.Event) LookupKey {
 	case evidence.Reference != "":
 		// One document may prove several consents, so the time of the proven consent is part of the
 		// key.
-		return encodeKey(e.Kind, [2]int64{int64(e.GrantAt)}, e.FirstPermission(), evidence.Reference)
+		numbers := [2]int64{int64(e.GrantAt)}
+		return encodeKey(e.Kind, numbers, e.FirstPermission(), evidence.Reference)
 	default:
 		// Without a reference, the remaining evidence fields identify the proof.
 		numbers := [2]int64{int64(e.GrantAt), int64(evidence.Method)}

@@ -18,7 +18,7 @@ func TestKeyEncodings(t *testing.T) {
 			Evidence: event.Evidence{Method: event.MethodPaper, Source: "crm", Reference: reference},
 		}
 	}
-	theConsent, revocation := fromCRM(event.Granted, "r"), fromCRM(event.ObjectionLifted, "")
+	signUp, revocation := fromCRM(event.Granted, "r"), fromCRM(event.ObjectionLifted, "")
 	proof, bareProof := fromCRM(event.EvidenceAdded, "r"), fromCRM(event.EvidenceAdded, "")
 	sale := fromCRM(event.AttributesSet, "")
 	sale.Attributes.LastSale = new(dateOf(1970, 1, 2))
@@ -26,7 +26,7 @@ func TestKeyEncodings(t *testing.T) {
 
 	var got []string
 	for _, keys := range [][]LookupKey{
-		Traces(&theConsent, Removal{}), Traces(&revocation, Removal{}), Traces(&proof, Removal{}),
+		Traces(&signUp, Removal{}), Traces(&revocation, Removal{}), Traces(&proof, Removal{}),
 		Traces(&bareProof, Removal{}), Traces(&sale, Removal{}),
 		{shared[0].Key, shared[1].Key, LastSharedTime(10, 5).Key},
 		new(FoldContext).ErasedSales([]event.Event{sale}, 0, 10),

@@ -46,8 +46,9 @@ func (f *foldState) mark(kind MarkKind, ev *event.Event) {
 		f.markName(kind, 0, ev)
 	}
 
+	nameKinds := [...]event.NameKind{event.PermissionName, event.PurposeName, event.ChannelName}
 	for i, names := range [...][]string{scope.Permissions, scope.Purposes, scope.Channels} {
-		nameKind := [...]event.NameKind{event.PermissionName, event.PurposeName, event.ChannelName}[i]
+		nameKind := nameKinds[i]
 		for _, name := range names {
 			// A name that isn't interned has NameID 0, which matches every permission. Widening a
 			// blocking event that way fails closed. Widening any other event could allow too much,
@@ -267,7 +268,8 @@ func (f *foldState) coveredEnds(name event.NameID, deniedAt consent.Time, stayin
 			continue
 		case isStart:
 			purpose, _ := f.c.Names.Parts(permission)
-			end = f.record.endIfPaused(policy.ScopeID{ID: permission, PurposeID: purpose}, kind.grantPosition(), deniedAt)
+			scope := policy.ScopeID{ID: permission, PurposeID: purpose}
+			end = f.record.endIfPaused(scope, kind.grantPosition(), deniedAt)
 		case kind.isTerm():
 			first, _ := f.record.grantsOf(permission)
 			end = f.retainedEndDate(f.record.grant(first+kind.grantPosition()), end)
@@ -305,7 +307,8 @@ func (k factKind) grantPosition() int { return int(k-factValidFrom) % maxGrants 
 // still applies.
 func (f *foldState) firstEnd(permission event.NameID, a, b consent.Time) consent.Time {
 	purpose, _ := f.c.Names.Parts(permission)
-	liftedAt := f.record.lastLifted(MarkWithdrawn, policy.ScopeID{ID: permission, PurposeID: purpose})
+	scope := policy.ScopeID{ID: permission, PurposeID: purpose}
+	liftedAt := f.record.lastLifted(MarkWithdrawn, scope)
 	if first := earlier(a, b); first >= liftedAt {
 		return first
 	}

@@ -17,7 +17,7 @@ func isSubmission(e *event.Event) bool { return e.Kind == event.Granted && e.Evi
 
 // IsReplayOf reports whether e has the same evidence as the given earlier event. If so, e is a
 // replay of it, unless e has an explicit time. e must come from SplitByPermission.
-func IsReplayOf(e *event.Event, original *event.Event) bool {
+func IsReplayOf(e, original *event.Event) bool {
 	hasSameKey := func(known event.Event) bool { return evidenceKey(&known) == evidenceKey(e) }
 	return e.IsReplayable() && slices.ContainsFunc(original.ReplayableParts(), hasSameKey)
 }
@@ -28,7 +28,7 @@ func IsReplayOf(e *event.Event, original *event.Event) bool {
 //
 // The fold has its own comparisons, which unlike MayRepeatOrContradict ignore Evidence.Method: sources.lastValue
 // for attributes, and overlaps for revocations.
-func MayRepeatOrContradict(e *event.Event, previous *event.Event) bool {
+func MayRepeatOrContradict(e, previous *event.Event) bool {
 	sharesName := sharesName(e, previous)
 
 	switch {
@@ -51,7 +51,7 @@ func MayRepeatOrContradict(e *event.Event, previous *event.Event) bool {
 
 // sharesName reports whether the events' scopes overlap: one covers a permission, purpose or
 // channel that the other lists.
-func sharesName(e *event.Event, other *event.Event) bool {
+func sharesName(e, other *event.Event) bool {
 	return slices.ContainsFunc(probeNames(&e.Scope), other.Covers) ||
 		slices.ContainsFunc(probeNames(&other.Scope), e.Covers)
 }

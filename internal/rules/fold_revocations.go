@@ -190,7 +190,7 @@ func (s *sources) renewals(revocation *event.Event, related []int, since consent
 
 // overlaps reports whether the revocation e and another revocation or blocking event overlap in
 // kind and scope. The method is ignored.
-func overlaps(e *event.Event, other *event.Event) bool {
+func overlaps(e, other *event.Event) bool {
 	if !slices.Contains(e.KindsToCompare(), other.Kind) || !sharesName(e, other) {
 		return false
 	}
@@ -204,7 +204,7 @@ func overlaps(e *event.Event, other *event.Event) bool {
 }
 
 // includes reports whether e, which must overlap revocation, covers it completely.
-func includes(e *event.Event, revocation *event.Event) bool {
+func includes(e, revocation *event.Event) bool {
 	// The objection kinds must be covered too: an objection to profiling alone doesn't cover a
 	// revocation of all objections.
 	isOtherKind := revocation.Kind == event.ObjectionLifted && e.Objection != event.ObjectionUnclear &&

@@ -327,7 +327,7 @@ func (c *FoldContext) ReplacedBy(events []event.Event) (run []int) {
 
 // differsOnlyInTime reports whether two events are equal except for their times. Links are compared
 // only by their ids, because each login may use a different reference.
-func differsOnlyInTime(e *event.Event, other *event.Event) bool {
+func differsOnlyInTime(e, other *event.Event) bool {
 	if e.Kind == event.Linked && other.Kind == event.Linked {
 		return slices.Equal(e.Linked, other.Linked)
 	}

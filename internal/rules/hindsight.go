@@ -41,11 +41,12 @@ func LearnedLater(history []event.Event, at consent.Time) iter.Seq2[int, event.E
 				learned.Country = sent.Country
 				hasCountry = true
 			}
+
+			isRelated := func(other *event.Event) bool { return sharesPermission(&ev, other) }
 			switch {
 			case isGuardianAuthorisation(&sent) && !isLater:
 				authorisations = append(authorisations, &history[i])
-			case ev.IsGuardianRefusal() &&
-				!slices.ContainsFunc(authorisations, func(x0 *event.Event) bool { return sharesPermission(&ev, x0) }):
+			case ev.IsGuardianRefusal() && !slices.ContainsFunc(authorisations, isRelated):
 				learned.GuardianAuthorised = sent.GuardianAuthorised
 			}
 
@@ -62,6 +63,6 @@ func LearnedLater(history []event.Event, at consent.Time) iter.Seq2[int, event.E
 
 // sharesPermission reports whether the scopes of two guardian decisions overlap. An empty scope
 // covers all permissions.
-func sharesPermission(e *event.Event, other *event.Event) bool {
+func sharesPermission(e, other *event.Event) bool {
 	return e.Scope.IsEmpty() || slices.ContainsFunc(e.Scope.Permissions, other.Covers)
 }

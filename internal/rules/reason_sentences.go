@@ -23,7 +23,7 @@ func ReasonSentences(r consent.Reason) Sentences {
 }
 
 // ReasonSource returns the legal source of a reason, as listed in docs/decisions.md. If several rules
-// share the reason, it uses the one that defines the Sentences.
+// share the reason, it uses the one that defines its sentences.
 func ReasonSource(r consent.Reason) string { return decisions.rules[explainingRule(r)].source }
 
 // ReasonEvents returns the event kinds that the reason's sentences refer to, most relevant first. Other

@@ -227,7 +227,8 @@ func (r Record) Expand(names *event.Names) Details {
 			details.Authorised = append(details.Authorised, name)
 		case kind.isMark():
 			over, name := names.Name(id)
-			details.Marks = append(details.Marks, MarkDetails{MarkKind(kind), over, name, consent.Time(at)})
+			mark := MarkDetails{MarkKind(kind), over, name, consent.Time(at)}
+			details.Marks = append(details.Marks, mark)
 		}
 	}
 	return details
@@ -261,7 +262,8 @@ func (r Record) currentAttributes() event.Attributes {
 	}
 
 	// Report the sale date only if it is known. MinTime is the sentinel for an unknown date.
-	if soldAt := consent.Time(r.fact(factLastSale, 0)); soldAt > event.MinTime && !r.LacksSaleDay() {
+	soldAt := consent.Time(r.fact(factLastSale, 0))
+	if soldAt > event.MinTime && !r.LacksSaleDay() {
 		day := soldAt.Std()
 		current.LastSale = &event.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
 	}

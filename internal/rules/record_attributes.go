@@ -91,7 +91,8 @@ func (a attributes) birthDate() event.Date {
 // country returns the ISO 3166-1 code. The stored value is the code as sent, which may be an alias
 // such as UK.
 func (a attributes) country() [2]byte {
-	return event.CountryCode([2]byte{letter(a >> (countryShift + letterBits)), letter(a >> countryShift)})
+	written := [2]byte{letter(a >> (countryShift + letterBits)), letter(a >> countryShift)}
+	return event.CountryCode(written)
 }
 
 // letter decodes the lowest five bits: 1 is A, and 0 is no letter.

@@ -284,7 +284,8 @@ func (m *denialMerger) keepEndsOfDenied() {
 		// given.
 		_, expiresAt := m.record.limits(g.permission, position)
 		expiresAt = m.retainedEndDate(g, expiresAt)
-		pauseEnd := m.record.endIfPaused(policy.ScopeID{ID: g.permission, PurposeID: purpose}, position, g.at)
+		scope := policy.ScopeID{ID: g.permission, PurposeID: purpose}
+		pauseEnd := m.record.endIfPaused(scope, position, g.at)
 		known := consent.Time(m.record.fact(factEnded, g.permission))
 		m.setOrDrop(factEnded, g.permission, earlier(known, earlier(expiresAt, pauseEnd)))
 	}

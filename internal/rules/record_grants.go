@@ -296,7 +296,8 @@ func (r Record) grantsOf(permission event.NameID) (first, end int) {
 // limit.
 func (r Record) limits(permission event.NameID, position int) (validFrom, expiresAt consent.Time) {
 	k := factKind(position)
-	return consent.Time(r.fact(factValidFrom+k, permission)), consent.Time(r.fact(factExpiresAt+k, permission))
+	return consent.Time(r.fact(factValidFrom+k, permission)),
+		consent.Time(r.fact(factExpiresAt+k, permission))
 }
 
 // earlier returns the earlier of two times, ignoring zero values.

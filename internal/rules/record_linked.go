@@ -30,7 +30,8 @@ func (r Record) LinkedDenials(own Record, t *policy.Tenant) (denials []event.Eve
 			// Skip an objection that was fully lifted.
 		default:
 			over, name := t.Names.Name(id)
-			denials = append(denials, MarkDetails{MarkKind(kind), over, name, consent.Time(at)}.Event())
+			mark := MarkDetails{MarkKind(kind), over, name, consent.Time(at)}
+			denials = append(denials, mark.Event())
 		}
 	}
 

@@ -194,7 +194,8 @@ func (r Record) withRevocationMoved(from, to consent.Time) Record {
 	r = slices.Clone(r)
 	facts := r.facts()
 	for i := range facts {
-		if kind, name, at := factOf(facts[i]); isRevocation(kind, name) && consent.Time(at) == from {
+		kind, name, at := factOf(facts[i])
+		if isRevocation(kind, name) && consent.Time(at) == from {
 			facts[i] = factKey(kind, name) | uint64(to)
 		}
 	}

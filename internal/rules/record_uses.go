@@ -92,20 +92,20 @@ func (r Record) isUsedUnder(other Record, index int, matcher *submissionMatcher)
 
 // mayBeUsedWithoutConsent reports whether r's id may have consumed a consent stored under another
 // id: r has no grant for the permission, yet used it at or after the time of that consent.
-func (r Record) mayBeUsedWithoutConsent(theConsent grant) bool {
-	usedAt := consent.Time(r.fact(factLastUsed, theConsent.permission))
-	return usedAt >= theConsent.at && !r.hasGrantOf(theConsent.permission)
+func (r Record) mayBeUsedWithoutConsent(g grant) bool {
+	usedAt := consent.Time(r.fact(factLastUsed, g.permission))
+	return usedAt >= g.at && !r.hasGrantOf(g.permission)
 }
 
 // hasUseWithoutConsent is like mayBeUsedWithoutConsent, but also requires that the Used event has
 // no proof reference to say which consent it consumed.
-func (r Record) hasUseWithoutConsent(theConsent grant) bool {
-	if !r.mayBeUsedWithoutConsent(theConsent) {
+func (r Record) hasUseWithoutConsent(g grant) bool {
+	if !r.mayBeUsedWithoutConsent(g) {
 		return false
 	}
 
 	// If the Used event had a reference, its time would also be in submissionTimes.
-	usedAt := consent.Time(r.fact(factLastUsed, theConsent.permission))
+	usedAt := consent.Time(r.fact(factLastUsed, g.permission))
 	return !slices.ContainsFunc(r.submissionTimes(), func(word uint64) bool {
 		_, _, at := factOf(word)
 		return consent.Time(at) == usedAt

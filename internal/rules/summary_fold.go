@@ -209,7 +209,7 @@ func foldsAfter(e *event.Event, sameTime []event.Event) bool {
 // isOtherPartOf reports whether two events with the same reference are parts of one consent that
 // was split by permission, as RecordSignal does. They must share no permission, and have the same
 // sort rank.
-func isOtherPartOf(e *event.Event, other *event.Event) bool {
+func isOtherPartOf(e, other *event.Event) bool {
 	isShared := func(name string) bool { return slices.Contains(other.Scope.Permissions, name) }
 	areConsents := e.Kind == event.Granted && other.Kind == event.Granted && !e.IsDenial()
 	return areConsents && e.Rank() == other.Rank() &&

@@ -104,7 +104,7 @@ type EventDecoder struct {
 	names []string // backing array for the decoded name lists
 }
 
-// Decode is like DecodeEvent, but decodes into the given event. The result is valid only until data is
+// Decode is like DecodeEvent, but decodes into event. The result is valid only until data is
 // modified or Reset is called.
 func (d *EventDecoder) Decode(event *Event, data []byte) error {
 	*event = Event{}
@@ -221,9 +221,9 @@ func (c *codec) event(e *Event) {
 		c.names(&e.Scope.Purposes)
 		c.names(&e.Scope.Channels)
 
-		if theVersion := &e.Evidence.NoticeVersion; c.has(*theVersion != 0) {
-			*theVersion = uint32(c.number(uint64(*theVersion), math.MaxUint32))
-			c.require(*theVersion != 0, emptyField)
+		if notice := &e.Evidence.NoticeVersion; c.has(*notice != 0) {
+			*notice = uint32(c.number(uint64(*notice), math.MaxUint32))
+			c.require(*notice != 0, emptyField)
 		}
 		c.optionalText(&e.Evidence.NoticeHash)
 		c.optionalByte((*byte)(&e.Evidence.Method))

@@ -160,7 +160,8 @@ func (k unusedKeys) add(d *draft, rules version.Rules) {
 		"legitimate_interest or presumed_consent among the bases")
 
 	// Compelling grounds override an objection only for these two bases. Art. 21(1) GDPR.
-	add("overriding_grounds", d.OverridingGround != "", hasInterest || d.HasBasis(consent.BasisPublicTask),
+	canOverride := hasInterest || d.HasBasis(consent.BasisPublicTask)
+	add("overriding_grounds", d.OverridingGround != "", canOverride,
 		"legitimate_interest or public_task among the bases")
 
 	// Skip the consent basis, for which article9Grounds has already rejected any entry.

@@ -213,7 +213,8 @@ var BasisNames = func() (names [consent.BasisPublicTask + 1]string) {
 // purpose's instead of extending it.
 func (p *parser) bases(list node, d *draft) bool {
 	d.Bases = nil
-	return p.eachOf(list, "basis", BasisNames[:], int(consent.BasisConsent), func(i int, item node) {
+	const first = int(consent.BasisConsent)
+	return p.eachOf(list, "basis", BasisNames[:], first, func(i int, item node) {
 		d.Bases = append(d.Bases, consent.Basis(i))
 		d.set[item.Value] = item
 	})

@@ -227,11 +227,11 @@ func (w *worlds) records(h *histories) [2]rules.Record {
 
 // deleteExpired simulates the store's retention pass.
 func (w *worlds) deleteExpired() {
-	ruleVersion := NewRules(w.tenant, w.state.Clock.Trusted)
+	by := NewRules(w.tenant, w.state.Clock.Trusted)
 	keepsID := func(e event.Event) bool { return !IsPlain(&e) || IsUndatedConsent(&e) }
 
 	for id, record := range w.records(&w.forgetting) {
-		footprint := ruleVersion.Expired(record)
+		footprint := by.Expired(record)
 		if footprint == nil || slices.ContainsFunc(w.forgetting[id], keepsID) {
 			continue
 		}
