@@ -59,9 +59,11 @@ func endsByNewConsent(d consent.Decision) bool {
 	case consent.ReasonObjectedMarketing:
 		// This reason applies to all bases, so d.Basis is usually BasisNone.
 		return true
-	case consent.ReasonNoConsent, consent.ReasonPending, consent.ReasonRefused, consent.ReasonWithdrawn, consent.ReasonObjected,
-		consent.ReasonInvalidated, consent.ReasonUnproven, consent.ReasonUnconfirmed, consent.ReasonExpired, consent.ReasonDormant,
-		consent.ReasonNoticeOutdated, consent.ReasonSpecialCategory, consent.ReasonAutomatedDecision:
+	case consent.ReasonNoConsent, consent.ReasonPending, consent.ReasonRefused,
+		consent.ReasonWithdrawn, consent.ReasonObjected, consent.ReasonInvalidated,
+		consent.ReasonUnproven, consent.ReasonUnconfirmed, consent.ReasonExpired,
+		consent.ReasonDormant, consent.ReasonNoticeOutdated, consent.ReasonSpecialCategory,
+		consent.ReasonAutomatedDecision:
 		// Consent is always evaluated first. A denial reports another basis only if the permission
 		// doesn't list consent, or if an opt-out forbids asking (see hidesOptOut).
 		return d.Basis == consent.BasisConsent
@@ -81,7 +83,8 @@ func (eval *evaluation) forbidsAsking(reason consent.Reason) bool {
 	}
 
 	switch reason {
-	case consent.ReasonRefused, consent.ReasonWithdrawn, consent.ReasonObjected, consent.ReasonObjectedMarketing:
+	case consent.ReasonRefused, consent.ReasonWithdrawn, consent.ReasonObjected,
+		consent.ReasonObjectedMarketing:
 		// ask_again_after applies to these reasons. It doesn't override a suppression, or an
 		// opt-out of other advertising at the same address.
 		mayAdvertise := isAdvertising(eval.permission) || eval.permission.MayBeMarketing

@@ -18,10 +18,15 @@ func TestMayAskFrom(t *testing.T) {
 		history []event.Event
 		want    consent.Time
 	}{
-		"never asked":         {nil, event.MinTime},
-		"withdrawn":           {[]event.Event{grantOn(1, permission), eventOn(event.Withdrawn, 3, permission)}, onDay(3) + term},
-		"refused twice":       {[]event.Event{eventOn(event.Refused, 2, permission), eventOn(event.Refused, 4, permission)}, onDay(4) + term},
-		"asked, and silent":   {[]event.Event{eventOn(event.Requested, 5, permission)}, onDay(5) + term},
+		"never asked": {nil, event.MinTime},
+		"withdrawn": {[]event.Event{
+			grantOn(1, permission), eventOn(event.Withdrawn, 3, permission),
+		}, onDay(3) + term},
+		"refused twice": {[]event.Event{
+			eventOn(event.Refused, 2, permission), eventOn(event.Refused, 4, permission),
+		}, onDay(4) + term},
+		"asked, and silent": {[]event.Event{eventOn(event.Requested, 5, permission)},
+			onDay(5) + term},
 		"objected to adverts": {[]event.Event{eventOn(event.Objected, 6)}, onDay(6) + term},
 		"suppressed":          {[]event.Event{eventOn(event.Suppressed, 6)}, 0},
 		"erased":              {[]event.Event{grantOn(1, permission), eventOn(event.Erased, 6)}, 0},
@@ -30,7 +35,8 @@ func TestMayAskFrom(t *testing.T) {
 			eventOn(event.Requested, 5, permission)}, 0},
 	} {
 		p := boundPermission(genContext.Names, permission)
-		p.Bases, p.DirectMarketing, p.AskAgainAfter = []consent.Basis{consent.BasisConsent}, true, int64(term)
+		p.Bases, p.DirectMarketing, p.AskAgainAfter = []consent.Basis{consent.BasisConsent},
+			true, int64(term)
 		r := FoldHistory(tt.history, genContext)
 		d := Decide(p, r, Question{}, now)
 		if got := MayAskFrom(p, r, d, now); got != tt.want {
@@ -65,10 +71,12 @@ purposes:
 		"asked, and objected":       {unmarked, []event.Event{asked, objected}},
 		"withdrawn, and suppressed": {unmarked, []event.Event{withdrawn, suppressed}},
 		"left another newsletter":   {offers, []event.Event{left}},
-		"asked, and left another":   {offers, []event.Event{eventOn(event.Requested, 1, offers), left}},
-		"left both":                 {offers, []event.Event{eventOn(event.Withdrawn, 1, offers), left}},
-		"suppressed, and expired":   {news, []event.Event{suppressed, grantOn(3, news)}},
-		"objected, and expired":     {news, []event.Event{objected, grantOn(3, news)}},
+		"asked, and left another": {offers,
+			[]event.Event{eventOn(event.Requested, 1, offers), left}},
+		"left both": {offers,
+			[]event.Event{eventOn(event.Withdrawn, 1, offers), left}},
+		"suppressed, and expired": {news, []event.Event{suppressed, grantOn(3, news)}},
+		"objected, and expired":   {news, []event.Event{objected, grantOn(3, news)}},
 	} {
 		p, r := w.permission(t, tt.permission), FoldHistory(tt.history, w.c)
 		d := Decide(p, r, Question{}, onDay(20))
@@ -91,9 +99,13 @@ func TestAskingAgainCanHelp(t *testing.T) {
 		if d := s.decide(); MayAskFrom(s.p, s.record(), d, s.now) == 0 || d.Allowed {
 			return
 		}
-		yes := event.Event{Kind: event.Granted, OccurredAt: s.now, Scope: event.Scope{Permissions: []string{s.p.Name}},
-			Terms: event.Terms{Explicit: true}, Evidence: event.Evidence{Method: event.MethodWebForm, Source: "banner",
-				Reference: "asked again", NoticeVersion: s.p.NoticeMin}}
+		yes := event.Event{
+			Kind: event.Granted, OccurredAt: s.now,
+			Scope: event.Scope{Permissions: []string{s.p.Name}},
+			Terms: event.Terms{Explicit: true},
+			Evidence: event.Evidence{Method: event.MethodWebForm, Source: "banner",
+				Reference: "asked again", NoticeVersion: s.p.NoticeMin},
+		}
 		confirmed := event.Event{Kind: event.Confirmed, OccurredAt: s.now + 1, Scope: yes.Scope}
 		asked := s.with(yes).with(confirmed)
 		asked.now += 2

@@ -2,8 +2,8 @@ package rules
 
 import "github.com/consentd/consentd/internal/rules/event"
 
-// attributeField identifies a field of event.Attributes. Replays are detected separately for each field
-// (see fold_replay_dating.go).
+// attributeField identifies a field of event.Attributes. Replays are detected separately for each
+// field (see fold_replay_dating.go).
 type attributeField uint8
 
 // The first five fields match the order of Attributes.Answers. These values are inputs to stored

@@ -20,7 +20,9 @@ type RuleSet struct {
 }
 
 // KnownRules returns the RuleSet of this build.
-func KnownRules() RuleSet { return RuleSet{Newest: version.NewestRules, ParsePolicy: ParsePolicyBy} }
+func KnownRules() RuleSet {
+	return RuleSet{Newest: version.NewestRules, ParsePolicy: ParsePolicyBy}
+}
 
 // ForPolicy returns the oldest rules version that accepts a policy document. If none does, it
 // returns the error from the newest version.
@@ -67,7 +69,9 @@ func (r Record) ownContext() FoldContext {
 
 // canHoldSubmissions reports whether the record's format supports submission times. A record
 // without facts keeps its old format until its next event.
-func (r Record) canHoldSubmissions() bool { return len(r) > 0 && r.FoldedBy() >= version.FifthRules }
+func (r Record) canHoldSubmissions() bool {
+	return len(r) > 0 && r.FoldedBy() >= version.FifthRules
+}
 
 // factRules returns the rules version that introduced a fact. Each release appended its fact kinds
 // and factSubject ids, so range checks are sufficient (see record_layout.go).

@@ -26,7 +26,9 @@ func Decide(p *policy.Permission, r Record, q Question, now consent.Time) consen
 // DecideWithin is like Decide, but accounts for clock uncertainty. It allows only if Decide would
 // allow at every instant of the interval: end times are compared with now.Latest, and start times
 // with now.Earliest.
-func DecideWithin(p *policy.Permission, r Record, q Question, now Interval) (decision consent.Decision) {
+func DecideWithin(
+	p *policy.Permission, r Record, q Question, now Interval,
+) (decision consent.Decision) {
 	// Fill both structs in place. Copying a freshly written struct stalls the CPU for longer than
 	// most rules take to evaluate.
 	var eval evaluation
@@ -310,7 +312,9 @@ func (eval *evaluation) hasEnded(end consent.Time) bool {
 }
 
 // recordChange notes that the decision may change at the given time without a new event.
-func (eval *evaluation) recordChange(at consent.Time) { eval.nextChange = earlier(eval.nextChange, at) }
+func (eval *evaluation) recordChange(at consent.Time) {
+	eval.nextChange = earlier(eval.nextChange, at)
+}
 
 // Question holds a caller's assertions about the person and the message.
 type Question struct {
@@ -329,7 +333,9 @@ type Interval struct{ Earliest, Latest consent.Time }
 func Instant(now consent.Time) Interval { return Interval{now, now} }
 
 // Clamp limits a local clock reading to the interval.
-func (i Interval) Clamp(now consent.Time) consent.Time { return min(max(now, i.Earliest), i.Latest) }
+func (i Interval) Clamp(now consent.Time) consent.Time {
+	return min(max(now, i.Earliest), i.Latest)
+}
 
 // AtLatest converts a local clock reading to the time on the fastest clock: i.Latest plus the
 // reading's sub-millisecond part. Cache lifetimes are measured from the result.

@@ -77,29 +77,36 @@ func TestDenialReachesKindOfChannel(t *testing.T) {
 		{"nothing", nil, nil},
 		{"withdrawn", []event.Event{over(event.Withdrawn, permission("news/email"))}, mail},
 		{"refused", []event.Event{over(event.Refused, permission("news/email"))}, mail},
-		{"objected", []event.Event{object(event.ObjectionProcessing, permission("news/email"))}, mail},
+		{"objected",
+			[]event.Event{object(event.ObjectionProcessing, permission("news/email"))}, mail},
 		{"objected to marketing",
 			[]event.Event{object(event.ObjectionMarketing, permission("news/email"))}, mail},
-		{"calls", []event.Event{over(event.Withdrawn, permission("calls/phone"))}, []string{"sales/phone"}},
+		{"calls", []event.Event{over(event.Withdrawn, permission("calls/phone"))},
+			[]string{"sales/phone"}},
 		{"letters", []event.Event{over(event.Withdrawn, permission("flyers/post"))}, post},
 		{"a purpose", []event.Event{over(event.Withdrawn, event.Scope{Purposes: []string{"news"}})},
 			slices.Concat(mail, post, sms)},
-		{"a purpose, written as a permission", []event.Event{over(event.Withdrawn, permission("news"))},
+		{"a purpose, written as a permission",
+			[]event.Event{over(event.Withdrawn, permission("news"))},
 			slices.Concat(mail, post, sms)},
-		{"a channel with another name", []event.Event{over(event.Withdrawn, permission("offers/texts"))}, sms},
-		{"a channel with another kind", []event.Event{over(event.Withdrawn, permission("news/letterbox"))},
+		{"a channel with another name",
+			[]event.Event{over(event.Withdrawn, permission("offers/texts"))}, sms},
+		{"a channel with another kind",
+			[]event.Event{over(event.Withdrawn, permission("news/letterbox"))},
 			slices.Concat(post, sms)},
 		{"only channels, objected to marketing",
 			[]event.Event{object(event.ObjectionMarketing, channel("texts"))}, sms},
 		{"only channels, withdrawn", []event.Event{over(event.Withdrawn, channel("texts"))}, sms},
-		{"a channel that no policy declared", []event.Event{over(event.Withdrawn, permission("news/fax-2"))},
+		{"a channel that no policy declared",
+			[]event.Event{over(event.Withdrawn, permission("news/fax-2"))},
 			slices.Concat(mail, post, sms, []string{"sales/phone"})},
 		{"no marketing", []event.Event{over(event.Withdrawn, permission("orders/notices"))}, nil},
 		{"lifted by its name", []event.Event{over(event.Withdrawn, permission("news/email")),
 			lift(permission("news/email"))}, nil},
 		{"lifted for one", []event.Event{over(event.Withdrawn, permission("news/email")),
 			lift(permission("events/email"))}, []string{"offers/email"}},
-		{"all objections lifted", []event.Event{over(event.Withdrawn, permission("news/email")), lift(event.Scope{})},
+		{"all objections lifted",
+			[]event.Event{over(event.Withdrawn, permission("news/email")), lift(event.Scope{})},
 			mail},
 		{"a consent to one", []event.Event{over(event.Withdrawn, permission("news/email")),
 			grantOn(3, "offers/email")}, []string{"events/email"}},
@@ -170,11 +177,15 @@ func TestOptOutOutlivesItsChannel(t *testing.T) {
 	const tips = "tips: {bases: [%s], assessment: a, notice_at_collection: true"
 	const interest, both = "legitimate_interest", "consent, legitimate_interest"
 	const site = "channels: {site: }"
-	objected, withdrawn := eventOn(event.Objected, 2, "tips/web"), eventOn(event.Withdrawn, 2, "tips/web")
+	objected, withdrawn := eventOn(event.Objected, 2, "tips/web"), eventOn(event.Withdrawn,
+		2, "tips/web")
 	profiling, lifted := objected, eventOn(event.ObjectionLifted, 3, "tips/web")
 	profiling.Objection = event.ObjectionProfiling
 	over := func(channel string) event.Event {
-		return event.Event{Kind: event.Objected, OccurredAt: onDay(2), Scope: event.Scope{Channels: []string{channel}}}
+		return event.Event{
+			Kind: event.Objected, OccurredAt: onDay(2),
+			Scope: event.Scope{Channels: []string{channel}},
+		}
 	}
 	tests := []struct {
 		name, bases, settings string // the purpose's configuration after the opt-out
@@ -183,18 +194,21 @@ func TestOptOutOutlivesItsChannel(t *testing.T) {
 		history               []event.Event
 	}{
 		{"objected", interest, "", "tips", consent.ReasonObjected, []event.Event{objected}},
-		{"objected to the channel", interest, "", "tips", consent.ReasonObjected, []event.Event{over("web")}},
+		{"objected to the channel", interest, "", "tips", consent.ReasonObjected,
+			[]event.Event{over("web")}},
 		{"objected to another channel", interest, "", "tips", consent.ReasonLegitimateInterest,
 			[]event.Event{over("sms")}},
 		{"objected to profiling", interest, "profiling_for_marketing: true", "tips",
 			consent.ReasonObjectedMarketing, []event.Event{profiling}},
-		{"refused", both, "", "tips", consent.ReasonRefused, []event.Event{eventOn(event.Refused, 2, "tips/web")}},
+		{"refused", both, "", "tips", consent.ReasonRefused,
+			[]event.Event{eventOn(event.Refused, 2, "tips/web")}},
 		{"withdrawn", both, "", "tips", consent.ReasonWithdrawn, []event.Event{withdrawn}},
 		{"withdrawn after an older consent", both, "", "tips", consent.ReasonWithdrawn,
 			[]event.Event{grantOn(1, "tips"), withdrawn}},
 		{"a later consent", both, "", "tips", consent.ReasonConsent,
 			[]event.Event{withdrawn, grantOn(3, "tips")}},
-		{"lifted", interest, "", "tips", consent.ReasonLegitimateInterest, []event.Event{objected, lifted}},
+		{"lifted", interest, "", "tips", consent.ReasonLegitimateInterest,
+			[]event.Event{objected, lifted}},
 		{"one of two is lifted", interest, "", "tips", consent.ReasonObjected,
 			[]event.Event{objected, eventOn(event.Objected, 2, "tips/app"), lifted}},
 		{"lifted for the purpose", interest, "", "tips", consent.ReasonLegitimateInterest,
@@ -228,7 +242,10 @@ func TestOptOutOutlivesItsChannel(t *testing.T) {
 			}
 			p, r := after.Permission(tt.permission), FoldHistory(tt.history, c)
 			near, err := parsed(t, text+"}").BindTo(2,
-				map[string]policy.Binding{p.Name: {ID: p.ID, PurposeID: p.PurposeID, ChannelID: p.ChannelID}, "tips/web": {ID: 1, PurposeID: 2, ChannelID: 3}})
+				map[string]policy.Binding{
+					p.Name:     {ID: p.ID, PurposeID: p.PurposeID, ChannelID: p.ChannelID},
+					"tips/web": {ID: 1, PurposeID: 2, ChannelID: 3},
+				})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -41,8 +41,12 @@ func compareBatchDecider(t *rapid.T) {
 // grant, attributes only, a few events, or no events.
 func drawSubjectHistory(t *rapid.T, p *policy.Permission) []event.Event {
 	at := genStart + consent.Time(rapid.Int64Range(0, 10).Draw(t, "day"))*genDay
-	granted := func(at consent.Time) event.Event { return drawScenarioEvent(t, p, []event.Kind{event.Granted}, at) }
-	confirmed := event.Event{Kind: event.Confirmed, Scope: event.Scope{Permissions: []string{p.Name}}}
+	granted := func(at consent.Time) event.Event {
+		return drawScenarioEvent(t, p, []event.Kind{event.Granted}, at)
+	}
+	confirmed := event.Event{
+		Kind: event.Confirmed, Scope: event.Scope{Permissions: []string{p.Name}},
+	}
 	confirmed.OccurredAt = at + consent.Time(rapid.SampledFrom([]int64{1, 2, 9}).
 		Draw(t, "confirmed after"))*genDay
 	switch rapid.IntRange(0, 8).Draw(t, "life") {
@@ -114,7 +118,9 @@ purposes:
 `)
 	p := w.permission(t, "tips/post")
 	alias := FoldHistory(
-		[]event.Event{globalEvent(onDay(1), event.Erased), globalEvent(onDay(2), event.Unsuppressed)}, w.c)
+		[]event.Event{
+			globalEvent(onDay(1), event.Erased), globalEvent(onDay(2), event.Unsuppressed),
+		}, w.c)
 	erased := Record(nil).WithDenialsOf(alias, &policy.Tenant{Names: w.c.Names, Policy: w.policy})
 
 	var batch BatchDecider

@@ -101,13 +101,16 @@ func customerCases() []conditionCase {
 		{"an end that the subject set", newsletter, bought(grantOn(2, newsletter, until(onDay(9)))),
 			"EXPIRED consent"},
 		{"an end of a consent that is void", newsletter,
-			bought(grantOn(2, newsletter, until(onDay(9))), eventOn(event.Invalidated, 3, newsletter)),
+			bought(grantOn(2, newsletter, until(onDay(9))),
+				eventOn(event.Invalidated, 3, newsletter)),
 			"INVALIDATED consent"},
 		{"the end of a void consent, taken back since", newsletter,
-			bought(grantOn(2, newsletter, until(onDay(9))), eventOn(event.Invalidated, 3, newsletter),
+			bought(grantOn(2, newsletter, until(onDay(9))),
+				eventOn(event.Invalidated, 3, newsletter),
 				eventOn(event.ObjectionLifted, 10, newsletter)), allowed},
 		{"the end of a void consent, taken back at that instant", newsletter,
-			bought(grantOn(2, newsletter, until(onDay(9))), eventOn(event.Invalidated, 3, newsletter),
+			bought(grantOn(2, newsletter, until(onDay(9))),
+				eventOn(event.Invalidated, 3, newsletter),
 				eventOn(event.ObjectionLifted, 9, newsletter)), "INVALIDATED consent"},
 		{"an end that the subject took back", newsletter,
 			bought(grantOn(2, newsletter, until(onDay(9))),
@@ -134,13 +137,16 @@ func customerCases() []conditionCase {
 		{"an objection to all lifted after a withdrawal", newsletter,
 			bought(eventOn(event.Withdrawn, 2, newsletter), liftOn(3)), "WITHDRAWN consent"},
 		{"an import without proof after the end of a void consent", newsletter,
-			bought(grantOn(2, newsletter, until(onDay(9))), eventOn(event.Invalidated, 3, newsletter),
+			bought(grantOn(2, newsletter, until(onDay(9))),
+				eventOn(event.Invalidated, 3, newsletter),
 				grantOn(12, newsletter, noProof)), "UNPROVEN consent"},
 		{"an import that ends after the end of a void consent", newsletter,
-			bought(grantOn(2, newsletter, until(onDay(9))), eventOn(event.Invalidated, 3, newsletter),
+			bought(grantOn(2, newsletter, until(onDay(9))),
+				eventOn(event.Invalidated, 3, newsletter),
 				grantOn(12, newsletter, noProof, until(onDay(40)))), "UNPROVEN consent"},
 		{"an import that ends before the end of a void consent", newsletter,
-			bought(grantOn(2, newsletter, until(onDay(40))), eventOn(event.Invalidated, 3, newsletter),
+			bought(grantOn(2, newsletter, until(onDay(40))),
+				eventOn(event.Invalidated, 3, newsletter),
 				grantOn(12, newsletter, noProof, until(onDay(20)))), "UNPROVEN consent"},
 		{"an objection to another newsletter, and a consent to this one", offers,
 			[]event.Event{grantOn(1, offers), eventOn(event.Confirmed, 1, offers),
@@ -163,16 +169,20 @@ func customerCases() []conditionCase {
 		{"another sale after a withdrawal", offers,
 			bought(eventOn(event.Withdrawn, 2, newsletter), attributesOn(3, customer)), hasLeft},
 		{"a withdrawal that was taken back", offers,
-			bought(eventOn(event.Withdrawn, 2, newsletter), eventOn(event.ObjectionLifted, 3, newsletter)),
+			bought(eventOn(event.Withdrawn, 2, newsletter),
+				eventOn(event.ObjectionLifted, 3, newsletter)),
 			allowed},
 		{"a withdrawal at the instant at which it was taken back", offers,
-			bought(eventOn(event.Withdrawn, 2, newsletter), eventOn(event.ObjectionLifted, 2, newsletter)),
+			bought(eventOn(event.Withdrawn, 2, newsletter),
+				eventOn(event.ObjectionLifted, 2, newsletter)),
 			hasLeft},
 		{"an objection lifted for this purpose", offers,
-			bought(eventOn(event.Withdrawn, 2, newsletter), eventOn(event.ObjectionLifted, 3, offers)),
+			bought(eventOn(event.Withdrawn, 2, newsletter),
+				eventOn(event.ObjectionLifted, 3, offers)),
 			allowed},
 		{"an objection lifted before the withdrawal", offers,
-			bought(eventOn(event.ObjectionLifted, 2, newsletter), eventOn(event.Withdrawn, 3, newsletter)),
+			bought(eventOn(event.ObjectionLifted, 2, newsletter),
+				eventOn(event.Withdrawn, 3, newsletter)),
 			hasLeft},
 		{"a sale 29 days ago, and a policy of 10 days", club, bought(),
 			"EXISTING_CUSTOMER_CONDITIONS existing_customer"},
@@ -197,7 +207,9 @@ func marketingCases() []conditionCase {
 	const unsaid = "unsaid/email"
 	isTrue := true
 	suppressed := event.Event{Kind: event.Suppressed, OccurredAt: onDay(5)}
-	objected := event.Event{Kind: event.Objected, OccurredAt: onDay(5), Objection: event.ObjectionMarketing}
+	objected := event.Event{
+		Kind: event.Objected, OccurredAt: onDay(5), Objection: event.ObjectionMarketing,
+	}
 	contract := attributesOn(1, event.Attributes{ContractActive: &isTrue})
 	return []conditionCase{
 		{"not said, consented", unsaid, []event.Event{grantOn(1, unsaid)}, "CONSENT consent"},
@@ -217,25 +229,32 @@ func marketingCases() []conditionCase {
 		{"not said, objected to marketing, then a yes", unsaid,
 			[]event.Event{objected, grantOn(6, unsaid)}, "CONSENT consent"},
 		{"not said, suppressed, then a yes that the policy doesn't use", "magazine/post",
-			[]event.Event{suppressed, grantOn(6, "magazine/post")}, "SUPPRESSED legitimate_interest"},
+			[]event.Event{suppressed, grantOn(6, "magazine/post")},
+			"SUPPRESSED legitimate_interest"},
 		{"not said, withdrawn from something else", unsaid,
-			[]event.Event{eventOn(event.Withdrawn, 2, "games")}, "LEGITIMATE_INTEREST legitimate_interest"},
+			[]event.Event{eventOn(event.Withdrawn, 2, "games")},
+			"LEGITIMATE_INTEREST legitimate_interest"},
 		{"not said, a customer", unsaid, []event.Event{attributesOn(1, customer)},
 			"LEGITIMATE_INTEREST legitimate_interest"},
 		{"not said, on an interest", unsaid, nil, "LEGITIMATE_INTEREST legitimate_interest"},
-		{"not said, on an interest, suppressed", unsaid, []event.Event{suppressed}, "SUPPRESSED consent"},
+		{"not said, on an interest, suppressed", unsaid, []event.Event{suppressed},
+			"SUPPRESSED consent"},
 		{"not said, on a contract, suppressed", unsaid, []event.Event{contract, suppressed},
 			"CONTRACT contract"},
 		{"not said, asked, on a contract, suppressed", unsaid,
-			[]event.Event{contract, eventOn(event.Requested, 2, unsaid), suppressed}, "PENDING consent"},
+			[]event.Event{contract, eventOn(event.Requested, 2, unsaid), suppressed},
+			"PENDING consent"},
 		{"not said, another channel of that purpose", "unsaid/web",
 			[]event.Event{grantOn(1, "unsaid/web"), suppressed}, "SUPPRESSED consent"},
 		{"no marketing, suppressed", "orders/email",
 			[]event.Event{grantOn(1, "orders/email"), suppressed}, "CONSENT consent"},
-		{"a task by post, suppressed", "task/post", []event.Event{suppressed}, "PUBLIC_TASK public_task"},
+		{"a task by post, suppressed", "task/post", []event.Event{suppressed},
+			"PUBLIC_TASK public_task"},
 		{"marketing by others", "sponsors", nil, "LEGITIMATE_INTEREST legitimate_interest"},
-		{"marketing by others, objected", "sponsors", []event.Event{objected}, "OBJECTED_MARKETING none"},
-		{"marketing by others, suppressed", "sponsors", []event.Event{suppressed}, "SUPPRESSED none"},
+		{"marketing by others, objected", "sponsors", []event.Event{objected},
+			"OBJECTED_MARKETING none"},
+		{"marketing by others, suppressed", "sponsors", []event.Event{suppressed},
+			"SUPPRESSED none"},
 	}
 }
 
@@ -258,7 +277,8 @@ func scopeCases() []conditionCase {
 	const minor, given = "MINOR_NO_GUARDIAN consent", "CONSENT consent"
 	return []conditionCase{
 		{"a child alone", games, []event.Event{child, grantOn(2, games)}, minor},
-		{"authorised later", games, []event.Event{child, grantOn(2, games), guardian(3, &isTrue)}, given},
+		{"authorised later", games,
+			[]event.Event{child, grantOn(2, games), guardian(3, &isTrue)}, given},
 		{"authorised at that instant", games, []event.Event{child, grantOn(2, games),
 			guardian(2, &isTrue)},
 			given},
@@ -274,49 +294,64 @@ func scopeCases() []conditionCase {
 			grantOn(3, games), letter(4, "letters/2")}, given},
 		{"authorised again by the same letter", games, []event.Event{child, letter(2, "letters/1"),
 			grantOn(3, games), letter(4, "letters/1")}, minor},
-		{"authorised by the same letter after a refusal", games, []event.Event{child, grantOn(1, games),
-			letter(2, "letters/1"), guardian(3, &isFalse), letter(4, "letters/1")}, minor},
+		{"authorised by the same letter after a refusal", games,
+			[]event.Event{child, grantOn(1, games),
+				letter(2, "letters/1"), guardian(3, &isFalse), letter(4, "letters/1")}, minor},
 		{"authorised, and given once more alone", games,
-			[]event.Event{child, grantOn(2, games), guardian(3, &isTrue), grantOn(4, games)}, given},
+			[]event.Event{child, grantOn(2, games), guardian(3, &isTrue), grantOn(4, games)},
+			given},
 		{"authorised in general, and not for this", games,
-			[]event.Event{child, grantOn(2, games), guardian(3, &isTrue), guardian(4, &isFalse, games)},
-			minor},
+			[]event.Event{
+				child, grantOn(2, games), guardian(3, &isTrue), guardian(4, &isFalse, games),
+			}, minor},
 		{"authorised for this again", games,
-			[]event.Event{child, grantOn(2, games), guardian(3, &isTrue), guardian(4, &isFalse, games),
-				guardian(5, &isTrue)}, minor},
+			[]event.Event{
+				child, grantOn(2, games), guardian(3, &isTrue), guardian(4, &isFalse, games),
+				guardian(5, &isTrue),
+			}, minor},
 		{"authorised for this by name again", games,
-			[]event.Event{child, grantOn(2, games), guardian(3, &isTrue), guardian(4, &isFalse, games),
-				guardian(5, &isTrue, games)}, given},
-		{"an adult's guardian says no", games, []event.Event{guardian(1, &isFalse), grantOn(2, games)},
-			minor},
+			[]event.Event{
+				child, grantOn(2, games), guardian(3, &isTrue), guardian(4, &isFalse, games),
+				guardian(5, &isTrue, games),
+			}, given},
+		{"an adult's guardian says no", games,
+			[]event.Event{guardian(1, &isFalse), grantOn(2, games)}, minor},
 		{"an adult's guardian authorises", games, []event.Event{guardian(1, &isFalse),
 			grantOn(2, games), guardian(3, &isTrue)}, given},
 		{"an adult's guardian says no, and the data is erased", games,
-			[]event.Event{guardian(1, &isFalse), eventOn(event.Erased, 2), grantOn(3, games)}, minor},
+			[]event.Event{guardian(1, &isFalse), eventOn(event.Erased, 2), grantOn(3, games)},
+			minor},
 		{"an adult's guardian authorises, and the data is erased", games,
-			[]event.Event{guardian(1, &isFalse), guardian(2, &isTrue), eventOn(event.Erased, 3), grantOn(4, games)},
-			given},
+			[]event.Event{
+				guardian(1, &isFalse), guardian(2, &isTrue), eventOn(event.Erased, 3),
+				grantOn(4, games),
+			}, given},
 		{"refused as a child, consented as an adult", games,
 			[]event.Event{attributesOn(1, event.Attributes{BirthDate: new(dateOf(2006, 3, 10))}),
 				guardian(2, &isFalse), grantOn(12, games)}, given},
-		{"no longer authorised", games, []event.Event{child, grantOn(2, games), guardian(3, &isTrue),
-			guardian(4, &isFalse)}, minor},
+		{"no longer authorised", games,
+			[]event.Event{child, grantOn(2, games), guardian(3, &isTrue),
+				guardian(4, &isFalse)}, minor},
 		{"no longer authorised by name", games,
-			[]event.Event{child, grantOn(2, games), guardian(3, &isTrue, games), guardian(4, &isFalse)},
-			minor},
-		{"withdrawn from an interest", catalogue, []event.Event{eventOn(event.Withdrawn, 2, catalogue)},
-			"WITHDRAWN legitimate_interest"},
+			[]event.Event{
+				child, grantOn(2, games), guardian(3, &isTrue, games), guardian(4, &isFalse),
+			}, minor},
+		{"withdrawn from an interest", catalogue,
+			[]event.Event{eventOn(event.Withdrawn, 2, catalogue)}, "WITHDRAWN legitimate_interest"},
 		{"asked for again", catalogue, []event.Event{eventOn(event.Withdrawn, 2, catalogue),
 			eventOn(event.ObjectionLifted, 3, catalogue)},
 			"LEGITIMATE_INTEREST legitimate_interest"},
 		{"withdrawn at the instant at which it was asked for again", catalogue,
-			[]event.Event{eventOn(event.Withdrawn, 2, catalogue), eventOn(event.ObjectionLifted, 2, catalogue)},
-			"WITHDRAWN legitimate_interest"},
+			[]event.Event{
+				eventOn(event.Withdrawn, 2, catalogue),
+				eventOn(event.ObjectionLifted, 2, catalogue),
+			}, "WITHDRAWN legitimate_interest"},
 		{"a child on a contract", "magazines/post", []event.Event{child, attributesOn(1, contract)},
 			"CONTRACT contract"},
 		{"a child on a contract, after the end that it set", "magazines/post",
-			[]event.Event{child, attributesOn(1, contract), grantOn(2, "magazines/post", until(onDay(20)))},
-			"MINOR_PROTECTED legitimate_interest"},
+			[]event.Event{
+				child, attributesOn(1, contract), grantOn(2, "magazines/post", until(onDay(20))),
+			}, "MINOR_PROTECTED legitimate_interest"},
 		{"agreed to again", catalogue, []event.Event{eventOn(event.Refused, 2, catalogue),
 			grantOn(3, catalogue)},
 			"LEGITIMATE_INTEREST legitimate_interest"},
@@ -324,12 +359,12 @@ func scopeCases() []conditionCase {
 			[]event.Event{eventOn(event.Refused, 2, catalogue), grantOn(3, catalogue, noProof)},
 			"REFUSED legitimate_interest"},
 		{"no proof required", "poll", []event.Event{grantOn(2, "poll", noProof)}, given},
-		{"no proof required, and erased", "poll", []event.Event{grantOn(1, "poll"), eventOn(event.Erased, 2)},
-			"ERASED none"},
-		{"a consent after a restriction", games, []event.Event{restricted, grantOn(6, games, overrides)},
-			given},
-		{"a restriction after a consent", games, []event.Event{grantOn(4, games, overrides), restricted},
-			"RESTRICTED none"},
+		{"no proof required, and erased", "poll",
+			[]event.Event{grantOn(1, "poll"), eventOn(event.Erased, 2)}, "ERASED none"},
+		{"a consent after a restriction", games,
+			[]event.Event{restricted, grantOn(6, games, overrides)}, given},
+		{"a restriction after a consent", games,
+			[]event.Event{grantOn(4, games, overrides), restricted}, "RESTRICTED none"},
 	}
 }
 
@@ -403,14 +438,18 @@ func TestExpandedFacts(t *testing.T) {
 // TestKindsThatNeedConsent checks which channel kinds are treated as electronic mail and so require
 // consent. The policy can override this only for push notifications.
 func TestKindsThatNeedConsent(t *testing.T) {
-	mail := []event.ChannelKind{event.KindEmail, event.KindSMS, event.KindMessenger, event.KindFax, event.KindAutocall, event.KindPush}
+	mail := []event.ChannelKind{
+		event.KindEmail, event.KindSMS, event.KindMessenger, event.KindFax, event.KindAutocall,
+		event.KindPush,
+	}
 	for kind := event.KindNone; int(kind) < len(event.KindNames); kind++ {
 		for _, noMail := range []bool{false, true} {
 			p := policy.Permission{Kind: kind, DirectMarketing: true, PushIsNoMail: noMail,
 				Bases: []consent.Basis{consent.BasisVitalInterest}}
 			want := slices.Contains(mail, kind) && (kind != event.KindPush || !noMail) ||
 				kind == event.KindPhone
-			got := Decide(&p, nil, Question{}, onDay(1)).Reason == consent.ReasonChannelConsentRequired
+			got := Decide(&p, nil, Question{},
+				onDay(1)).Reason == consent.ReasonChannelConsentRequired
 			if got != want {
 				t.Errorf("Decide(kind %v, PushIsNoMail=%t) requires consent = %t, want %t",
 					kind, noMail, got, want)
@@ -453,7 +492,8 @@ func TestConsentOnTheBirthday(t *testing.T) {
 		birthday - 1: consent.ReasonMinorNoGuardian} {
 		g := grantOn(2, "crm")
 		g.OccurredAt = at
-		if d := Decide(p, FoldHistory([]event.Event{attributesOn(1, born(2008, 3, 3)), g}, genContext),
+		if d := Decide(p,
+			FoldHistory([]event.Event{attributesOn(1, born(2008, 3, 3)), g}, genContext),
 			Question{}, onDay(30)); d.Reason != want {
 			t.Errorf("Decide() for a consent given at %v = %v, want %v", at, d, want)
 		}
@@ -465,8 +505,10 @@ func TestConsentOnTheBirthday(t *testing.T) {
 func TestLaterConsentNeedsProof(t *testing.T) {
 	p := genBound("newsletter/email")
 	p.Bases, p.DirectMarketing = []consent.Basis{consent.BasisConsent}, true
-	for _, denial := range []event.Event{eventOn(event.Suppressed, 1), objectionOn(1, event.ObjectionMarketing),
-		eventOn(event.Refused, 1), objectionOn(1, event.ObjectionProcessing)} {
+	for _, denial := range []event.Event{
+		eventOn(event.Suppressed, 1), objectionOn(1, event.ObjectionMarketing),
+		eventOn(event.Refused, 1), objectionOn(1, event.ObjectionProcessing),
+	} {
 		for allowed, g := range map[bool]event.Event{true: grantOn(2, p.Name),
 			false: grantOn(2, p.Name, noProof)} {
 			if d := Decide(p, FoldHistory([]event.Event{denial, g}, genContext),
@@ -496,10 +538,13 @@ func TestSaleNeedsItsDay(t *testing.T) {
 		{"without a date", []event.Event{stamped}, true, false},
 		{"from a list", []event.Event{undated}, true, false},
 		{"with a date, then without", []event.Event{bought, stamped}, true, true},
-		{"without a date, then with one", []event.Event{stamped, attributesOn(5, customer)}, true, true},
+		{"without a date, then with one", []event.Event{stamped, attributesOn(5, customer)},
+			true, true},
 		{"with last_sale", []event.Event{stamped, sale}, true, true},
 	} {
-		for by, want := range map[version.Rules]bool{version.FifthRules: tt.older, version.SixthRules: tt.newest} {
+		for by, want := range map[version.Rules]bool{
+			version.FifthRules: tt.older, version.SixthRules: tt.newest,
+		} {
 			p, err := ParsePolicyBy([]byte(document), by)
 			if err != nil {
 				t.Fatal(err)

@@ -65,7 +65,8 @@ func (eval *evaluation) isSupportedAfterErasure(basis consent.Basis) bool {
 		// and the policy must list that relationship. Otherwise a legitimate interest that applies
 		// to everybody would override the erasure.
 		relationship := eval.facts.attributes().relationship()
-		return relationship > event.RelationshipNone && listsRelationship(eval.permission, relationship)
+		return relationship > event.RelationshipNone &&
+			listsRelationship(eval.permission, relationship)
 	case consent.BasisPresumedConsent:
 		return eval.facts.isTrue(answerBusiness)
 	case consent.BasisContract:
@@ -134,7 +135,9 @@ func (eval *evaluation) isValidByItself(g grant, position int) bool {
 
 // isAdvertising reports whether the permission is declared as direct marketing or as profiling for
 // marketing. Art. 21(2) GDPR treats both alike.
-func isAdvertising(p *policy.Permission) bool { return p.DirectMarketing || p.ProfilingForMarketing }
+func isAdvertising(p *policy.Permission) bool {
+	return p.DirectMarketing || p.ProfilingForMarketing
+}
 
 // marketingObjection returns the time of the latest objection that applies to the permission as
 // direct marketing or profiling for it, or zero.
@@ -183,7 +186,8 @@ func (eval *evaluation) isUndeliverable() bool {
 
 	// A click in a confirmation email proves that email is deliverable. The latest click is stored
 	// as the channel's factLastUsed. It proves nothing for other channel kinds.
-	return p.Kind != event.KindEmail || bouncedAt >= consent.Time(eval.record.fact(factLastUsed, p.ChannelID))
+	return p.Kind != event.KindEmail ||
+		bouncedAt >= consent.Time(eval.record.fact(factLastUsed, p.ChannelID))
 }
 
 // denialApplies reports whether a withdrawal or a refusal denies a basis.

@@ -35,13 +35,17 @@ func checkDenial(t *rapid.T) {
 			denial = event.Event{Kind: event.AttributesSet, OccurredAt: s.last(), Stamped: true,
 				Attributes: rapid.SampledFrom(denyingFacts).Draw(t, "fact")}
 		}
-		now := Interval{s.now, s.now + consent.Time(rapid.Int64Range(0, 3).Draw(t, "clocks apart"))*genDay}
+		now := Interval{
+			s.now, s.now + consent.Time(rapid.Int64Range(0, 3).Draw(t, "clocks apart"))*genDay,
+		}
 		arrival := rapid.Permutation(s.history).Draw(t, "arrival")
 		at := rapid.IntRange(0, len(arrival)).Draw(t, "the no arrives")
 		before := DecideWithin(s.p, foldAsArrived(arrival), s.q, now)
 		after := DecideWithin(s.p, foldAsArrived(slices.Insert(slices.Clone(arrival), at, denial)),
 			s.q, now)
-		endsConsent := slices.Contains([]event.Kind{event.Granted, event.Invalidated, event.Refused, event.Withdrawn}, denial.Kind)
+		endsConsent := slices.Contains([]event.Kind{
+			event.Granted, event.Invalidated, event.Refused, event.Withdrawn,
+		}, denial.Kind)
 		if endsConsent && becomesValid(s.history, now.Earliest, denial.OccurredAt) {
 			continue
 		}
@@ -118,8 +122,13 @@ func drawDenial(t *rapid.T, s scenario) event.Event {
 // sent by a form with no box ticked. The revocation must either be rejected or leave a DENY
 // unchanged.
 func TestEmptiedScopesNeverAllow(t *testing.T) {
-	denials := []event.Kind{event.Objected, event.Objected, event.Suppressed, event.Undeliverable, event.Restricted}
-	ends := []event.Kind{event.ObjectionLifted, event.Unsuppressed, event.Deliverable, event.Unrestricted, event.GroundsRecorded}
+	denials := []event.Kind{
+		event.Objected, event.Objected, event.Suppressed, event.Undeliverable, event.Restricted,
+	}
+	ends := []event.Kind{
+		event.ObjectionLifted, event.Unsuppressed, event.Deliverable, event.Unrestricted,
+		event.GroundsRecorded,
+	}
 	testrapid.Check(t, func(t *rapid.T) {
 		for range 5 * historiesPerCheck {
 			s := drawScenario(t)
@@ -127,7 +136,8 @@ func TestEmptiedScopesNeverAllow(t *testing.T) {
 			s = s.with(drawScenarioEvent(t, s.p, denials, s.last()))
 			e := drawScenarioEvent(t, s.p, ends, s.last())
 			s.now = e.OccurredAt
-			if s.decide().Allowed || e.SetScope(&event.Scope{Permissions: []string{}}, false) != nil {
+			if s.decide().Allowed ||
+				e.SetScope(&event.Scope{Permissions: []string{}}, false) != nil {
 				continue
 			}
 			if after := s.with(e).decide(); after.Allowed {
@@ -150,7 +160,8 @@ func TestProfilingNeedsConsentInForce(t *testing.T) {
 	r := FoldHistory([]event.Event{
 		objection,
 		grantOn(2, permission, func(e *event.Event) { e.Terms.ValidFrom = onDay(20) }),
-		grantOn(3, permission, func(e *event.Event) { e.Undated, e.Evidence.Reference = true, "lists/1" }),
+		grantOn(3, permission,
+			func(e *event.Event) { e.Undated, e.Evidence.Reference = true, "lists/1" }),
 	}, genContext)
 	for day, want := range map[int]bool{10: false, 20: true} {
 		if d := Decide(p, r, Question{}, onDay(day)); d.Allowed != want {

@@ -182,7 +182,8 @@ func (eval *evaluation) hasRelationship() bool {
 	if relationship == event.RelationshipUnknown {
 		// An unknown relationship is treated as "none", except after an erasure. Otherwise erasing
 		// a customer would allow a permission that is restricted to the relationship "none".
-		return eval.facts.at(factErased) == 0 && listsRelationship(eval.permission, event.RelationshipNone)
+		return eval.facts.at(factErased) == 0 &&
+			listsRelationship(eval.permission, event.RelationshipNone)
 	}
 	return listsRelationship(eval.permission, relationship)
 }

@@ -48,8 +48,11 @@ purposes:
 // explanation must match the decision, and must include the country and the legal source.
 func TestMarketingLaw(t *testing.T) {
 	w := newFixture(t, marketingPolicy)
-	in := func(country string) event.Event { return attributesOn(2, event.Attributes{Country: &country}) }
-	bought, company := attributesOn(1, customer), attributesOn(1, event.Attributes{Business: &isTrue})
+	in := func(country string) event.Event {
+		return attributesOn(2, event.Attributes{Country: &country})
+	}
+	bought, company := attributesOn(1, customer), attributesOn(1,
+		event.Attributes{Business: &isTrue})
 	asBusiness := Question{SubjectType: consent.Business, SimilarGoods: true}
 	const needed = "CHANNEL_CONSENT_REQUIRED"
 	tests := []struct {
@@ -81,10 +84,10 @@ func TestMarketingLaw(t *testing.T) {
 				"no opt-out notice at collection",
 			"PECR reg. 22"},
 		{"a text to a British business, asked as a consumer", "news/sms", similar,
-			[]event.Event{bought, company, in("GB")}, needed, "marketing by sms needs consent in GB",
-			"PECR reg. 22"},
-		{"a call to a business", "news/phone", business, []event.Event{company}, "PRESUMED_CONSENT", "",
-			"Sec. 7(2) no. 1 UWG"},
+			[]event.Event{bought, company, in("GB")}, needed,
+			"marketing by sms needs consent in GB", "PECR reg. 22"},
+		{"a call to a business", "news/phone", business, []event.Event{company}, "PRESUMED_CONSENT",
+			"", "Sec. 7(2) no. 1 UWG"},
 		{"a call to a consumer", "news/phone", Question{}, nil, needed,
 			"marketing by phone needs consent, and no country is recorded", "Sec. 7(2) no. 1 UWG"},
 		{"a letter", "news/post", Question{}, nil, "LEGITIMATE_INTEREST", "", "Art. 6(1)(f) GDPR"},
@@ -92,14 +95,19 @@ func TestMarketingLaw(t *testing.T) {
 			"marketing by post needs consent in PL, because the policy has no rule for this channel there",
 			"the policy"},
 		{"a customer again whose country was erased", "news/email", similar,
-			[]event.Event{in("PL"), eventOn(event.Erased, 3), eventOn(event.Unsuppressed, 4), attributesOn(5, customer),
-				soldOn(5, 6)}, needed, "marketing by email needs consent, because no country is recorded",
+			[]event.Event{
+				in("PL"), eventOn(event.Erased, 3), eventOn(event.Unsuppressed, 4),
+				attributesOn(5, customer), soldOn(5, 6),
+			}, needed, "marketing by email needs consent, because no country is recorded",
 			"the policy"},
 		{"a letter after an erasure by mistake", "news/post", Question{},
-			[]event.Event{eventOn(event.Erased, 3), retractionOf(onDay(4), eventOn(event.Erased, 3))}, needed,
+			[]event.Event{
+				eventOn(event.Erased, 3), retractionOf(onDay(4), eventOn(event.Erased, 3)),
+			}, needed,
 			"marketing by post needs consent, because no country is recorded", "the policy"},
 		{"an order text to Poland", "orders/sms", Question{},
-			[]event.Event{attributesOn(1, contract), in("PL")}, "CONTRACT", "", "Art. 6(1)(b) GDPR"},
+			[]event.Event{attributesOn(1, contract), in("PL")}, "CONTRACT", "",
+			"Art. 6(1)(b) GDPR"},
 		{"an ad on a page, to Poland", "cookies/web", Question{}, []event.Event{in("PL")},
 			"LEGITIMATE_INTEREST", "", "Art. 6(1)(f) GDPR"},
 	}
@@ -132,8 +140,10 @@ func TestMarketingLaw(t *testing.T) {
 func TestSMSRefusalCoversOtherPurposes(t *testing.T) {
 	w := newFixture(t, marketingPolicy)
 	gb := "GB"
-	r := FoldHistory([]event.Event{attributesOn(1, customer), attributesOn(2, event.Attributes{Country: &gb}),
-		eventOn(event.Refused, 3, "news/sms")}, w.c)
+	r := FoldHistory([]event.Event{
+		attributesOn(1, customer), attributesOn(2, event.Attributes{Country: &gb}),
+		eventOn(event.Refused, 3, "news/sms"),
+	}, w.c)
 	for permission, want := range map[string]consent.Reason{"offers/sms": consent.ReasonRefused,
 		"offers/email": consent.ReasonExistingCustomer} {
 		if d := Decide(w.permission(t, permission), r, similar, onDay(30)); d.Reason != want {

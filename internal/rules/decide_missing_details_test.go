@@ -17,17 +17,31 @@ import (
 // in a guardian's answer, and the reference and time of a form shared by several events. Such a
 // form keeps its terms, and takes effect at the first of those events.
 var details = map[string]func(e *event.Event) bool{
-	"method":                takeOut(func(e *event.Event) *event.Method { return &e.Evidence.Method }),
-	"source":                takeOut(func(e *event.Event) *string { return &e.Evidence.Source }),
-	"notice":                takeOut(func(e *event.Event) *uint32 { return &e.Evidence.NoticeVersion }),
-	"explicit":              takeOut(func(e *event.Event) *bool { return &e.Terms.Explicit }),
-	"overrides restriction": takeOut(func(e *event.Event) *bool { return &e.Terms.OverridesRestriction }),
-	"relationship":          takeOut(func(e *event.Event) *event.Relationship { return &e.Attributes.Relationship }),
-	"guardian":              takeOutYes(func(e *event.Event) **bool { return &e.Attributes.GuardianAuthorised }),
-	"address from sale":     takeOutYes(func(e *event.Event) **bool { return &e.Attributes.AddressFromSale }),
-	"opt-out notice":        takeOutYes(func(e *event.Event) **bool { return &e.Attributes.OptOutNoticeGiven }),
-	"contract":              takeOutYes(func(e *event.Event) **bool { return &e.Attributes.ContractActive }),
-	"business":              takeOutYes(func(e *event.Event) **bool { return &e.Attributes.Business }),
+	"method": takeOut(func(e *event.Event) *event.Method {
+		return &e.Evidence.Method
+	}),
+	"source": takeOut(func(e *event.Event) *string { return &e.Evidence.Source }),
+	"notice": takeOut(func(e *event.Event) *uint32 {
+		return &e.Evidence.NoticeVersion
+	}),
+	"explicit": takeOut(func(e *event.Event) *bool { return &e.Terms.Explicit }),
+	"overrides restriction": takeOut(func(e *event.Event) *bool {
+		return &e.Terms.OverridesRestriction
+	}),
+	"relationship": takeOut(func(e *event.Event) *event.Relationship {
+		return &e.Attributes.Relationship
+	}),
+	"guardian": takeOutYes(func(e *event.Event) **bool {
+		return &e.Attributes.GuardianAuthorised
+	}),
+	"address from sale": takeOutYes(func(e *event.Event) **bool {
+		return &e.Attributes.AddressFromSale
+	}),
+	"opt-out notice": takeOutYes(func(e *event.Event) **bool {
+		return &e.Attributes.OptOutNoticeGiven
+	}),
+	"contract": takeOutYes(func(e *event.Event) **bool { return &e.Attributes.ContractActive }),
+	"business": takeOutYes(func(e *event.Event) **bool { return &e.Attributes.Business }),
 	"last sale": func(e *event.Event) bool {
 		// An explicit event timestamp already dates the sale, so LastSale can only restrict it.
 		datesSale := isSetTo(e.Attributes.AddressFromSale, true) && !e.LacksTime()

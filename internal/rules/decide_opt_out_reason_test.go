@@ -58,18 +58,21 @@ func TestReasonNamesOptOut(t *testing.T) {
 			consent.ReasonSuppressed, consent.BasisExistingCustomer},
 
 		// In these cases, no other legal basis would apply even without the opt-out.
-		{"no customer", "offers/email", similar, []event.Event{left}, consent.ReasonNoConsent, consent.BasisConsent},
+		{"no customer", "offers/email", similar, []event.Event{left}, consent.ReasonNoConsent,
+			consent.BasisConsent},
 		{"other goods", "offers/email", Question{}, []event.Event{bought, left},
 			consent.ReasonNoConsent, consent.BasisConsent},
 
 		// The person may be asked, because they agreed again after the opt-out.
 		{"an expired consent after a withdrawal", "deals/email", similar,
-			[]event.Event{bought, eventOn(event.Withdrawn, 2, "deals/email"), grantOn(3, "deals/email")},
-			consent.ReasonExpired, consent.BasisConsent},
+			[]event.Event{
+				bought, eventOn(event.Withdrawn, 2, "deals/email"), grantOn(3, "deals/email"),
+			}, consent.ReasonExpired, consent.BasisConsent},
 
 		// These reasons already don't suggest asking for consent.
 		{"left this newsletter", "offers/email", similar,
-			[]event.Event{bought, eventOn(event.Withdrawn, 2, "offers/email")}, consent.ReasonWithdrawn, consent.BasisConsent},
+			[]event.Event{bought, eventOn(event.Withdrawn, 2, "offers/email")},
+			consent.ReasonWithdrawn, consent.BasisConsent},
 		{"a consent that begins later", "offers/email", similar,
 			[]event.Event{bought, left, grantOn(3, "offers/email", startingAt(onDay(40)))},
 			consent.ReasonNotYetValid, consent.BasisConsent},

@@ -22,10 +22,12 @@ func (s scenario) optedOutAt() consent.Time { return optedOutAt(s.p, s.record(),
 // TestOptOutTimeAgreesWithDecide keeps OptedOutAt from drifting away from the decision table.
 func TestOptOutTimeAgreesWithDecide(t *testing.T) {
 	optOutReasons := []consent.Reason{
-		consent.ReasonErased, consent.ReasonSuppressed, consent.ReasonObjectedMarketing, consent.ReasonWithdrawn, consent.ReasonRefused,
-		consent.ReasonObjected,
+		consent.ReasonErased, consent.ReasonSuppressed, consent.ReasonObjectedMarketing,
+		consent.ReasonWithdrawn, consent.ReasonRefused, consent.ReasonObjected,
 	}
-	optOutKinds := []event.Kind{event.Withdrawn, event.Refused, event.Objected, event.Suppressed, event.Erased}
+	optOutKinds := []event.Kind{
+		event.Withdrawn, event.Refused, event.Objected, event.Suppressed, event.Erased,
+	}
 	isBeyondMarketing := func(b consent.Basis) bool { return !policy.CarriesMarketing(b) }
 
 	testrapid.Check(t, func(t *rapid.T) {
@@ -41,7 +43,8 @@ func TestOptOutTimeAgreesWithDecide(t *testing.T) {
 		optOut := drawScenarioEvent(t, s.p, optOutKinds, s.last())
 		after, got := s.with(optOut).decide(), s.with(optOut).optedOutAt()
 		isCounted := got == optOut.OccurredAt
-		mayLackAttributes := optOut.Kind == event.Erased && isExemptFromErasure(s.p) && !after.Allowed
+		mayLackAttributes := optOut.Kind == event.Erased && isExemptFromErasure(s.p) &&
+			!after.Allowed
 		if before.Allowed && after.Allowed == isCounted && !mayLackAttributes {
 			t.Fatalf("OptedOutAt() = %v after %v, which turned %v into %v",
 				got, optOut.Kind, before, after)
@@ -59,7 +62,8 @@ func TestOptOutTimeAgreesWithDecide(t *testing.T) {
 			t.Fatalf("OptedOutAt() = %v after a consent, want at least %v", got, at)
 		}
 
-		other := drawScenarioEvent(t, s.p, []event.Kind{event.Restricted, event.Undeliverable}, s.last())
+		other := drawScenarioEvent(t, s.p,
+			[]event.Kind{event.Restricted, event.Undeliverable}, s.last())
 		if got := s.with(other).optedOutAt(); got != at {
 			t.Fatalf("OptedOutAt() = %v after %v, want %v", got, other.Kind, at)
 		}
@@ -92,18 +96,23 @@ purposes:
 		{"objection during a contract", support, []event.Event{contract, objection}, 0},
 		{"restriction during a contract", support,
 			[]event.Event{contract, objection, eventOn(event.Restricted, 3)}, 0},
-		{"objection after a contract", support, []event.Event{contract, objection, contractEnd}, onDay(2)},
-		{"suppression during a contract", receipts, []event.Event{contract, eventOn(event.Suppressed, 2)}, 0},
-		{"suppression without a contract", receipts, []event.Event{eventOn(event.Suppressed, 2)}, onDay(2)},
+		{"objection after a contract", support,
+			[]event.Event{contract, objection, contractEnd}, onDay(2)},
+		{"suppression during a contract", receipts,
+			[]event.Event{contract, eventOn(event.Suppressed, 2)}, 0},
+		{"suppression without a contract", receipts,
+			[]event.Event{eventOn(event.Suppressed, 2)}, onDay(2)},
 		{"withdrawal that rules out a contract", receipts,
 			[]event.Event{contract, eventOn(event.Withdrawn, 2, receipts)}, onDay(2)},
 		{"other newsletter", offers, []event.Event{unsubscribe}, onDay(2)},
-		{"other newsletter after a consent", offers, []event.Event{grantOn(1, offers), unsubscribe}, 0},
+		{"other newsletter after a consent", offers,
+			[]event.Event{grantOn(1, offers), unsubscribe}, 0},
 		{"other newsletter before a consent", offers,
 			[]event.Event{unsubscribe, grantOn(3, offers)}, onDay(2)},
 		// The record keeps only the second unsubscribe, but the first one denied the offers.
 		{"other newsletter again with a consent", offers,
-			[]event.Event{unsubscribe, eventOn(event.Withdrawn, 3, email), grantOn(3, offers)}, onDay(3)},
+			[]event.Event{unsubscribe, eventOn(event.Withdrawn, 3, email), grantOn(3, offers)},
+			onDay(3)},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			p, r := f.permission(t, tt.permission), FoldHistory(tt.history, f.c)

@@ -207,11 +207,14 @@ func becomesValid(history []event.Event, from, to consent.Time) bool {
 // because it comes from the permission passed to Decide.
 func TestAllowNamesBasisAndRevision(t *testing.T) {
 	of := map[consent.Basis]consent.Reason{
-		consent.BasisConsent: consent.ReasonConsent, consent.BasisExistingCustomer: consent.ReasonExistingCustomer,
+		consent.BasisConsent:            consent.ReasonConsent,
+		consent.BasisExistingCustomer:   consent.ReasonExistingCustomer,
 		consent.BasisLegitimateInterest: consent.ReasonLegitimateInterest,
-		consent.BasisPresumedConsent:    consent.ReasonPresumedConsent, consent.BasisContract: consent.ReasonContract,
-		consent.BasisLegalObligation: consent.ReasonLegalObligation, consent.BasisVitalInterest: consent.ReasonVitalInterest,
-		consent.BasisPublicTask: consent.ReasonPublicTask,
+		consent.BasisPresumedConsent:    consent.ReasonPresumedConsent,
+		consent.BasisContract:           consent.ReasonContract,
+		consent.BasisLegalObligation:    consent.ReasonLegalObligation,
+		consent.BasisVitalInterest:      consent.ReasonVitalInterest,
+		consent.BasisPublicTask:         consent.ReasonPublicTask,
 	}
 	testrapid.Check(t, func(t *rapid.T) {
 		s := drawScenario(t)
@@ -264,7 +267,8 @@ func TestFinalDenialIgnoresLaterBases(t *testing.T) {
 		last := e.Steps[len(e.Steps)-1]
 		for i, step := range e.Steps[:len(e.Steps)-1] {
 			next := e.Steps[i+1]
-			if step.Matched && (slices.Contains(endingRows, step.Row) || step.Basis == consent.BasisNone) &&
+			if step.Matched &&
+				(slices.Contains(endingRows, step.Row) || step.Basis == consent.BasisNone) &&
 				next.Basis != consent.BasisExistingCustomer {
 				t.Fatalf("Explain() matched terminal row %s for basis %v and then evaluated row "+
 					"%s, want it to stop", step.Row, step.Basis, next.Row)
@@ -315,7 +319,10 @@ func TestDecisionHoldsUntilNextChange(t *testing.T) {
 // instants returns every time at which the decision could change, plus the millisecond before and
 // after each.
 func (s scenario) instants(r Record) []consent.Time {
-	deadlines := []consent.Time{0, consent.Time(s.p.ExpiresAfter), consent.Time(s.p.DormantAfter), consent.Time(s.p.ConfirmWithin)}
+	deadlines := []consent.Time{
+		0, consent.Time(s.p.ExpiresAfter), consent.Time(s.p.DormantAfter),
+		consent.Time(s.p.ConfirmWithin),
+	}
 	var times []consent.Time
 	for _, e := range s.history {
 		for _, d := range deadlines {
@@ -356,7 +363,8 @@ func drawSenders(t *rapid.T, history []event.Event) {
 		if !isAboutConsent(e) {
 			e.Evidence.Source = rapid.SampledFrom([]string{"crm", "crm", ""}).Draw(t, "source")
 		}
-		if e.Kind == event.Granted && e.Evidence.Reference == "" && rapid.Bool().Draw(t, "notice hash") {
+		if e.Kind == event.Granted && e.Evidence.Reference == "" &&
+			rapid.Bool().Draw(t, "notice hash") {
 			e.Evidence.NoticeHash = strings.Repeat("h", sha256.Size)
 		}
 		if e.Kind == event.AttributesSet && rapid.Bool().Draw(t, "verbatim") {
@@ -442,14 +450,20 @@ func TestPreparedDecidesTheSame(t *testing.T) {
 func TestOptOutRulesOutOtherBases(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		s := drawScenario(t)
-		denial := event.Event{OccurredAt: s.last(), Scope: event.Scope{Permissions: []string{s.p.Name}}}
-		denial.Kind = rapid.SampledFrom([]event.Kind{event.Withdrawn, event.Refused, event.Objected}).Draw(t, "no")
+		denial := event.Event{
+			OccurredAt: s.last(), Scope: event.Scope{Permissions: []string{s.p.Name}},
+		}
+		denial.Kind = rapid.SampledFrom([]event.Kind{
+			event.Withdrawn, event.Refused, event.Objected,
+		}).Draw(t, "no")
 		denial.Objection = rapid.SampledFrom([]event.ObjectionKind{event.ObjectionUnclear,
 			event.ObjectionProcessing}).Draw(t, "objection")
 		s = s.with(denial)
 		d := s.decide()
-		denied := []consent.Basis{consent.BasisConsent, consent.BasisExistingCustomer, consent.BasisPresumedConsent,
-			consent.BasisLegitimateInterest, consent.BasisPublicTask}
+		denied := []consent.Basis{
+			consent.BasisConsent, consent.BasisExistingCustomer, consent.BasisPresumedConsent,
+			consent.BasisLegitimateInterest, consent.BasisPublicTask,
+		}
 		if d.Allowed && slices.Contains(denied, d.Basis) {
 			t.Fatalf("Decide() after %v = %v, want no ALLOW on any basis in %v",
 				denial.Kind, d, denied)
@@ -525,8 +539,9 @@ func decisionOf(e Explanation) (allowed bool, reason consent.Reason, basis conse
 
 func checkFailed(t *rapid.T, e Explanation, s scenario) {
 	optOuts := []consent.Reason{
-		consent.ReasonErased, consent.ReasonSuppressed, consent.ReasonRestricted, consent.ReasonObjectedMarketing, consent.ReasonWithdrawn,
-		consent.ReasonRefused, consent.ReasonObjected,
+		consent.ReasonErased, consent.ReasonSuppressed, consent.ReasonRestricted,
+		consent.ReasonObjectedMarketing, consent.ReasonWithdrawn, consent.ReasonRefused,
+		consent.ReasonObjected,
 	}
 	optedOut := slices.ContainsFunc(e.Failed, func(f FailedCondition) bool {
 		return slices.Contains(optOuts, f.Reason) &&

@@ -91,7 +91,8 @@ func TestOptOutOfOldNameEndsConsent(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			r := FoldHistory(append([]event.Event{consent}, tt.history...), FoldContext{Names: names})
+			r := FoldHistory(append([]event.Event{consent}, tt.history...),
+				FoldContext{Names: names})
 
 			// A sidecar receives only the SameAddress lists.
 			for _, p := range []*policy.Policy{pol, pol.WithSameAddress(pol.SameAddress())} {

@@ -173,7 +173,9 @@ var generalRules = [ruleCount]rule{
 		number: "5",
 		bases:  forAll,
 		needs:  withStop,
-		policy: func(p *policy.Permission, _ consent.Basis) bool { return p.RestrictionExemption == "" },
+		policy: func(p *policy.Permission, _ consent.Basis) bool {
+			return p.RestrictionExemption == ""
+		},
 		holds: func(e *evaluation, _ consent.Basis) bool {
 			// The consent must be later than the restriction, and must explicitly override it.
 			at := e.facts.at(factRestricted)
@@ -233,8 +235,10 @@ var generalRules = [ruleCount]rule{
 		number: "undeliverable",
 		bases:  forAll,
 		needs:  withStop,
-		policy: func(p *policy.Permission, _ consent.Basis) bool { return p.Kind != event.KindNone },
-		holds:  func(e *evaluation, _ consent.Basis) bool { return e.isUndeliverable() },
+		policy: func(p *policy.Permission, _ consent.Basis) bool {
+			return p.Kind != event.KindNone
+		},
+		holds: func(e *evaluation, _ consent.Basis) bool { return e.isUndeliverable() },
 
 		condition: "messages to this address bounce",
 		source:    "the recorded bounce",
@@ -305,7 +309,9 @@ var generalRules = [ruleCount]rule{
 		bases:  openToDenials,
 		needs:  withDenial,
 		ends:   true,
-		holds:  func(e *evaluation, b consent.Basis) bool { return e.denialApplies(MarkWithdrawn, b) },
+		holds: func(e *evaluation, b consent.Basis) bool {
+			return e.denialApplies(MarkWithdrawn, b)
+		},
 
 		condition: "the person withdrew the consent, or unsubscribed",
 		source:    "Art. 7(3) GDPR",
@@ -324,7 +330,9 @@ var generalRules = [ruleCount]rule{
 		bases:  openToDenials,
 		needs:  withDenial,
 		ends:   true,
-		holds:  func(e *evaluation, b consent.Basis) bool { return e.denialApplies(MarkRefused, b) },
+		holds: func(e *evaluation, b consent.Basis) bool {
+			return e.denialApplies(MarkRefused, b)
+		},
 
 		condition: "the person was asked, and refused",
 		source:    "Art. 4(11) GDPR",
@@ -369,7 +377,9 @@ var generalRules = [ruleCount]rule{
 			// was explicit.
 			return p.SpecialCategory && (b == consent.BasisConsent || p.Article9Ground[b] == "")
 		},
-		holds: func(e *evaluation, b consent.Basis) bool { return b != consent.BasisConsent || !e.isExplicit() },
+		holds: func(e *evaluation, b consent.Basis) bool {
+			return b != consent.BasisConsent || !e.isExplicit()
+		},
 		fault: func(_ *policy.Permission, b consent.Basis) string {
 			if b == consent.BasisConsent {
 				return ""
@@ -403,7 +413,9 @@ var generalRules = [ruleCount]rule{
 		number: "9",
 		bases:  anyBasis &^ (onContract | onStatute),
 		policy: func(p *policy.Permission, _ consent.Basis) bool { return p.SignificantDecision },
-		holds:  func(e *evaluation, b consent.Basis) bool { return b != consent.BasisConsent || !e.isExplicit() },
+		holds: func(e *evaluation, b consent.Basis) bool {
+			return b != consent.BasisConsent || !e.isExplicit()
+		},
 		fault: func(_ *policy.Permission, b consent.Basis) string {
 			if b == consent.BasisConsent {
 				return ""

@@ -197,8 +197,8 @@ func (t *table) index(id ruleID) {
 }
 
 // ParsePolicy parses a YAML policy document (see docs/policy.md). It rejects unknown keys,
-// duplicate keys and contradictory settings, and returns a *policy.Error with the line and a fix for
-// each error. The policy has no version or NameIDs until Bind is called.
+// duplicate keys and contradictory settings, and returns a *policy.Error with the line and a fix
+// for each error. The policy has no version or NameIDs until Bind is called.
 func ParsePolicy(document []byte) (*policy.Policy, error) {
 	return ParsePolicyBy(document, version.NewestRules)
 }

@@ -51,7 +51,8 @@ func checkFaults(t *testing.T, document []byte, err error) {
 	t.Helper()
 	var bad *policy.Error
 	if !errors.As(err, &bad) || len(bad.Faults) == 0 || len(bad.Faults) > yamldoc.MaxFaults+1 {
-		t.Fatalf("ParsePolicy() error = %v, want a *policy.Error with 1 to MaxFaults+1 entries", err)
+		t.Fatalf("ParsePolicy() error = %v, want a *policy.Error with 1 to MaxFaults+1 entries",
+			err)
 	}
 	last := yamldoc.LineOf(document, len(document))
 	line := 1
@@ -65,7 +66,9 @@ func checkFaults(t *testing.T, document []byte, err error) {
 }
 
 // checkPermissionHolds evaluates the rows of the decision table that depend on the policy alone.
-func checkPermissionHolds(t *testing.T, p *policy.Policy, permission *policy.Permission, names *event.Names) {
+func checkPermissionHolds(
+	t *testing.T, p *policy.Policy, permission *policy.Permission, names *event.Names,
+) {
 	t.Helper()
 	if err := event.ValidPermission(permission.Name); err != nil {
 		t.Fatal(err)

@@ -28,8 +28,9 @@ func decideCases(tb testing.TB) []decideCase {
 	w := newFixture(tb, rowsPolicy)
 	email, worst := w.permission(tb, "newsletter/email"), *w.permission(tb, "newsletter/post")
 	worst.Bases = []consent.Basis{
-		consent.BasisConsent, consent.BasisExistingCustomer, consent.BasisLegitimateInterest, consent.BasisPresumedConsent,
-		consent.BasisContract, consent.BasisLegalObligation, consent.BasisVitalInterest,
+		consent.BasisConsent, consent.BasisExistingCustomer, consent.BasisLegitimateInterest,
+		consent.BasisPresumedConsent, consent.BasisContract, consent.BasisLegalObligation,
+		consent.BasisVitalInterest,
 	}
 	worst.ProofRequired, worst.OverridingGround, worst.TerminalEquipment, worst.StrictlyNecessary =
 		true, "fraud", true, true
@@ -39,11 +40,12 @@ func decideCases(tb testing.TB) []decideCase {
 		grantOn(5, "offers/email"), grantOn(6, "ads"),
 	}, w.c)
 	loaded := FoldHistory([]event.Event{
-		eventOn(event.Erased, 1), eventOn(event.Unsuppressed, 2), objectionOn(3, event.ObjectionUnclear), liftOn(5),
-		eventOn(event.Undeliverable, 6), eventOn(event.Deliverable, 7), eventOn(event.GroundsRecorded, 10),
+		eventOn(event.Erased, 1), eventOn(event.Unsuppressed, 2),
+		objectionOn(3, event.ObjectionUnclear), liftOn(5), eventOn(event.Undeliverable, 6),
+		eventOn(event.Deliverable, 7), eventOn(event.GroundsRecorded, 10),
 		grantOn(11, "newsletter/post", noProof), grantOn(12, "newsletter/email"),
-		grantOn(13, "offers/email"), eventOn(event.Withdrawn, 14, "ads"), eventOn(event.Refused, 15, "health"),
-		eventOn(event.Invalidated, 16, "mixed"), attributesOn(17, born(1980, 1, 1)),
+		grantOn(13, "offers/email"), eventOn(event.Withdrawn, 14, "ads"), eventOn(event.Refused, 15,
+			"health"), eventOn(event.Invalidated, 16, "mixed"), attributesOn(17, born(1980, 1, 1)),
 		attributesOn(18, contract),
 	}, w.c)
 	worst.Prepare(decisions)
@@ -113,7 +115,8 @@ func FuzzDecide(f *testing.F) {
 		}
 		for i := range w.policy.Permissions {
 			p := &w.policy.Permissions[i]
-			d, e := Decide(p, r, business, consent.Time(now)), Explain(p, r, business, consent.Time(now))
+			d, e := Decide(p, r, business, consent.Time(now)), Explain(p, r, business,
+				consent.Time(now))
 			var s BatchDecider
 			s.Reset(p, business)
 			first, second := s.Decide(r, consent.Time(now)), s.Decide(r, consent.Time(now))
@@ -145,7 +148,8 @@ func TestConsentLifecycle(t *testing.T) {
 		{"a grant without proof", grantOn(1, email, noProof), consent.ReasonUnproven},
 		{"its proof is added", added, consent.ReasonUnconfirmed},
 		{"it is confirmed", eventOn(event.Confirmed, 3, email), consent.ReasonConsent},
-		{"an unclear objection", objectionOn(4, event.ObjectionUnclear), consent.ReasonObjectedMarketing},
+		{"an unclear objection", objectionOn(4, event.ObjectionUnclear),
+			consent.ReasonObjectedMarketing},
 		{"a new grant", grantOn(5, email), consent.ReasonObjectedMarketing},
 		{"which is confirmed", eventOn(event.Confirmed, 6, email), consent.ReasonConsent},
 		{"everything is withdrawn, so that the objection stands again", eventOn(event.Withdrawn, 7),

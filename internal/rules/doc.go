@@ -15,9 +15,9 @@
 //
 // # Usage
 //
-// First, parse a policy, and bind it to a tenant's [event.Names]. Records store interned ids ([event.NameID])
-// instead of names such as "newsletter/email", and [policy.Policy.Bind] assigns them. These snippets omit
-// error handling. The package example runs the same steps.
+// First, parse a policy, and bind it to a tenant's [event.Names]. Records store interned ids
+// ([event.NameID]) instead of names such as "newsletter/email", and [policy.Policy.Bind] assigns
+// them. These snippets omit error handling. The package example runs the same steps.
 //
 //	pol, err := rules.ParsePolicy(document)
 //	pol, names, err := pol.Bind(1, nil)

@@ -16,7 +16,9 @@ import (
 //
 // attributes holds the id's earlier attribute events. previous is the time of the previous erasure,
 // or zero. If that erasure stored no keys, the list can't be complete, and the result is nil.
-func (c *FoldContext) ErasedSales(attributes []event.Event, previous, erasedAt consent.Time) (keys []LookupKey) {
+func (c *FoldContext) ErasedSales(
+	attributes []event.Event, previous, erasedAt consent.Time,
+) (keys []LookupKey) {
 	if previous != 0 && !c.knowsSalesBefore(previous) {
 		return nil
 	}

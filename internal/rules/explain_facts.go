@@ -160,7 +160,9 @@ var stateTexts = [...]string{"unknown", "requested", "given", "refused", "withdr
 
 func stateText(s State) string { return nameOf(stateTexts[:], int(s)) }
 
-func relationshipText(r event.Relationship) string { return nameOf(event.RelationshipNames[:], int(r)) }
+func relationshipText(r event.Relationship) string {
+	return nameOf(event.RelationshipNames[:], int(r))
+}
 
 // nameOf returns the name of an enum value, or names[0] if the value is unknown.
 func nameOf(names []string, value int) string {

@@ -15,7 +15,9 @@ import (
 
 func TestExplainSteps(t *testing.T) {
 	w := newFixture(t, rowsPolicy)
-	r := FoldHistory([]event.Event{attributesOn(1, customer), grantOn(2, "newsletter/email", noProof)},
+	r := FoldHistory([]event.Event{
+		attributesOn(1, customer), grantOn(2, "newsletter/email", noProof),
+	},
 		w.c)
 	e := Explain(w.permission(t, "newsletter/email"), r, similar, onDay(30))
 	var matched []Step
@@ -46,7 +48,8 @@ func TestExplainSteps(t *testing.T) {
 			allows)
 	}
 	wantStep := Step{
-		Row: "20", Basis: consent.BasisConsent, Condition: "the policy requires proof of consent, and " +
+		Row: "20", Basis: consent.BasisConsent,
+		Condition: "the policy requires proof of consent, and " +
 			"none is recorded",
 		Matched: true, Reason: consent.ReasonUnproven,
 		Facts: []string{"given_at = 2024-03-03T09:00:00Z",
@@ -89,7 +92,9 @@ func TestExplainRemedies(t *testing.T) {
 				"28 existing_customer EXISTING_CUSTOMER_CONDITIONS RECORD_SALE",
 			}},
 		{"confirmed too late", "newsletter/email",
-			[]event.Event{grantOn(1, "newsletter/email"), eventOn(event.Confirmed, 9, "newsletter/email")},
+			[]event.Event{
+				grantOn(1, "newsletter/email"), eventOn(event.Confirmed, 9, "newsletter/email"),
+			},
 			Question{},
 			[]string{
 				"21 consent UNCONFIRMED USE_ANOTHER_CHANNEL",
@@ -100,16 +105,18 @@ func TestExplainRemedies(t *testing.T) {
 				"15 consent NO_CONSENT USE_ANOTHER_CHANNEL",
 			}},
 		{"a consent that allows", "ads", []event.Event{grantOn(1, "ads")}, Question{}, nil},
-		{"withdrawn", "newsletter/email", []event.Event{eventOn(event.Withdrawn, 1)}, Question{}, []string{
-			"7 consent WITHDRAWN DONT_CONTACT", "7 existing_customer WITHDRAWN DONT_CONTACT",
-			"28 existing_customer EXISTING_CUSTOMER_CONDITIONS DONT_CONTACT",
-		}},
-		{"suppressed: asking is contact too", "offers/email", []event.Event{eventOn(event.Suppressed, 1)},
+		{"withdrawn", "newsletter/email", []event.Event{eventOn(event.Withdrawn, 1)},
 			Question{}, []string{
+				"7 consent WITHDRAWN DONT_CONTACT", "7 existing_customer WITHDRAWN DONT_CONTACT",
+				"28 existing_customer EXISTING_CUSTOMER_CONDITIONS DONT_CONTACT",
+			}},
+		{"suppressed: asking is contact too", "offers/email",
+			[]event.Event{eventOn(event.Suppressed, 1)}, Question{}, []string{
 				"4 none SUPPRESSED DONT_CONTACT", "15 consent NO_CONSENT DONT_CONTACT",
 			}},
 		{"suppressed, and the later yes expired", "offers/email",
-			[]event.Event{eventOn(event.Suppressed, 1), grantOn(2, "offers/email")}, Question{}, []string{
+			[]event.Event{eventOn(event.Suppressed, 1), grantOn(2, "offers/email")},
+			Question{}, []string{
 				"23 consent EXPIRED DONT_CONTACT", "24 consent DORMANT DONT_CONTACT",
 			}},
 		{"restricted: what else fails is listed too", "mixed",
@@ -117,20 +124,24 @@ func TestExplainRemedies(t *testing.T) {
 				"5 none RESTRICTED LIFT", "33 contract NO_CONTRACT RECORD_FACTS",
 			}},
 		{"expired, dormant, outdated", "offers/email",
-			[]event.Event{grantOn(1, "offers/email", func(e *event.Event) { e.Evidence.NoticeVersion = 1 })},
+			[]event.Event{
+				grantOn(1, "offers/email", func(e *event.Event) { e.Evidence.NoticeVersion = 1 }),
+			},
 			Question{}, []string{
 				"23 consent EXPIRED USE_ANOTHER_CHANNEL", "24 consent DORMANT USE_ANOTHER_CHANNEL",
 				"25 consent NOTICE_OUTDATED USE_ANOTHER_CHANNEL",
 			}},
 		{"under an unknown notice", "offers/email",
-			[]event.Event{grantOn(1, "offers/email", func(e *event.Event) { e.Evidence.NoticeVersion = 0 })},
+			[]event.Event{
+				grantOn(1, "offers/email", func(e *event.Event) { e.Evidence.NoticeVersion = 0 }),
+			},
 			Question{}, []string{
 				"23 consent EXPIRED USE_ANOTHER_CHANNEL", "24 consent DORMANT USE_ANOTHER_CHANNEL",
 				"25 consent NOTICE_OUTDATED ATTACH_PROOF",
 			}},
 		{"everything at once", "newsletter/post", []event.Event{
-			eventOn(event.Restricted, 1), eventOn(event.Erased, 2), objectionOn(3, event.ObjectionUnclear),
-			eventOn(event.Undeliverable, 4),
+			eventOn(event.Restricted, 1), eventOn(event.Erased, 2),
+			objectionOn(3, event.ObjectionUnclear), eventOn(event.Undeliverable, 4),
 		}, Question{}, []string{
 			"3 none ERASED DONT_CONTACT", "4 none SUPPRESSED DONT_CONTACT",
 			"5 none RESTRICTED LIFT", "6 none OBJECTED_MARKETING DONT_CONTACT",
@@ -143,15 +154,16 @@ func TestExplainRemedies(t *testing.T) {
 			"20 consent UNPROVEN ATTACH_PROOF", "5 contract RESTRICTED LIFT",
 			"33 contract NO_CONTRACT RECORD_FACTS",
 		}},
-		{"the first of two overridden denials closes the other basis", "newsletter/email", []event.Event{
-			eventOn(event.Suppressed, 1), objectionOn(2, event.ObjectionMarketing), grantOn(3,
-				"newsletter/email", func(e *event.Event) { e.Evidence.NoticeVersion = 1 }),
-			eventOn(event.Confirmed, 4, "newsletter/email"),
-		}, Question{}, []string{
-			"25 consent NOTICE_OUTDATED DONT_CONTACT",
-			"4 existing_customer SUPPRESSED DONT_CONTACT",
-			"28 existing_customer EXISTING_CUSTOMER_CONDITIONS DONT_CONTACT",
-		}},
+		{"the first of two overridden denials closes the other basis", "newsletter/email",
+			[]event.Event{
+				eventOn(event.Suppressed, 1), objectionOn(2, event.ObjectionMarketing), grantOn(3,
+					"newsletter/email", func(e *event.Event) { e.Evidence.NoticeVersion = 1 }),
+				eventOn(event.Confirmed, 4, "newsletter/email"),
+			}, Question{}, []string{
+				"25 consent NOTICE_OUTDATED DONT_CONTACT",
+				"4 existing_customer SUPPRESSED DONT_CONTACT",
+				"28 existing_customer EXISTING_CUSTOMER_CONDITIONS DONT_CONTACT",
+			}},
 		{"the deciding denial provides the remedy", "support", []event.Event{
 			objectionOn(1, event.ObjectionProcessing), grantOn(2, "support"),
 		}, Question{}, []string{
@@ -160,7 +172,8 @@ func TestExplainRemedies(t *testing.T) {
 			"33 contract NO_CONTRACT USE_ANOTHER_CHANNEL",
 		}},
 		{"a business not asked as one", "newsletter/phone",
-			[]event.Event{attributesOn(1, event.Attributes{Business: &isTrue})}, Question{}, []string{
+			[]event.Event{attributesOn(1, event.Attributes{Business: &isTrue})},
+			Question{}, []string{
 				"15 consent NO_CONSENT USE_ANOTHER_CHANNEL",
 				"14 presumed_consent CHANNEL_CONSENT_REQUIRED RECORD_FACTS",
 				"36 presumed_consent NO_BASIS RECORD_FACTS",
@@ -209,7 +222,9 @@ func TestExplainNamesErasedSale(t *testing.T) {
 
 func TestExplainSaysWhatIsMissing(t *testing.T) {
 	w := newFixture(t, rowsPolicy)
-	r := FoldHistory([]event.Event{attributesOn(1, event.Attributes{Relationship: event.RelationshipCustomer})}, w.c)
+	r := FoldHistory([]event.Event{
+		attributesOn(1, event.Attributes{Relationship: event.RelationshipCustomer}),
+	}, w.c)
 	e := Explain(w.permission(t, "newsletter/email"), r, Question{}, onDay(30))
 	want := "the exception for existing customers doesn't apply: address not from a sale, " +
 		"no similar goods, no opt-out notice at collection"
@@ -223,8 +238,10 @@ func TestExplainSaysWhatIsMissing(t *testing.T) {
 // conditions must cite the same law.
 func TestOptOutTexts(t *testing.T) {
 	w := newFixture(t, rowsPolicy)
-	r := FoldHistory([]event.Event{attributesOn(1, event.Attributes{Relationship: event.RelationshipCustomer}),
-		eventOn(event.Withdrawn, 3, "newsletter/email")}, w.c)
+	r := FoldHistory([]event.Event{
+		attributesOn(1, event.Attributes{Relationship: event.RelationshipCustomer}),
+		eventOn(event.Withdrawn, 3, "newsletter/email"),
+	}, w.c)
 	e := Explain(w.permission(t, "newsletter/email"), r, Question{}, onDay(30))
 
 	for _, tt := range []struct {
@@ -232,7 +249,8 @@ func TestOptOutTexts(t *testing.T) {
 		summary, source string
 	}{
 		{consent.BasisConsent, "the person opted out", "Art. 7(3)"},
-		{consent.BasisExistingCustomer, "the person objected to advertising at this address", "Art. 21(2)"},
+		{consent.BasisExistingCustomer, "the person objected to advertising at this address",
+			"Art. 21(2)"},
 	} {
 		i := slices.IndexFunc(e.Failed, func(f FailedCondition) bool { return f.Basis == tt.basis })
 		j := slices.IndexFunc(e.Steps, func(s Step) bool { return s.Matched && s.Basis == tt.basis })
@@ -275,7 +293,8 @@ func TestExplainTexts(t *testing.T) {
 		{relationshipText(77), "unknown"},
 		{setText(event.RelationshipNames[:], 0, "any"), "any"},
 		{
-			setText(event.RelationshipNames[:], 1<<event.RelationshipCustomer|1<<event.RelationshipNone, "any"),
+			setText(event.RelationshipNames[:],
+				1<<event.RelationshipCustomer|1<<event.RelationshipNone, "any"),
 			"none, customer",
 		},
 		{countryText([2]byte{}), "unknown"},
@@ -389,7 +408,9 @@ func (s Sentences) all() []string {
 func TestDecidingOmitsRedundantEvents(t *testing.T) {
 	p := genBound(email)
 	p.Bases = []consent.Basis{consent.BasisConsent}
-	events := []event.Event{eventOn(event.Requested, 1, email), liftOn(3), objectionOn(2, event.ObjectionProcessing)}
+	events := []event.Event{
+		eventOn(event.Requested, 1, email), liftOn(3), objectionOn(2, event.ObjectionProcessing),
+	}
 	got := Deciding(events, func(events []event.Event) Explanation {
 		return Explain(p, FoldHistory(events, genContext), Question{}, onDay(9))
 	})

@@ -32,7 +32,9 @@ func newFixture(tb testing.TB, document string) fixture {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return fixture{bound, FoldContext{Tenant: 1, Names: names, Index: 9, Rules: version.NewestRules}}
+	return fixture{
+		bound, FoldContext{Tenant: 1, Names: names, Index: 9, Rules: version.NewestRules},
+	}
 }
 
 func (f fixture) permission(tb testing.TB, name string) *policy.Permission {
@@ -48,7 +50,9 @@ func (f fixture) permission(tb testing.TB, name string) *policy.Permission {
 func onDay(n int) consent.Time { return genStart + consent.Time(n)*genDay }
 
 func eventOn(kind event.Kind, n int, permissions ...string) event.Event {
-	return event.Event{Kind: kind, OccurredAt: onDay(n), Scope: event.Scope{Permissions: permissions}}
+	return event.Event{
+		Kind: kind, OccurredAt: onDay(n), Scope: event.Scope{Permissions: permissions},
+	}
 }
 
 // grantOn returns a grant with proof.
@@ -92,7 +96,9 @@ func objectionOn(n int, kind event.ObjectionKind, permissions ...string) event.E
 }
 
 // liftOn returns an event that lifts objections of both kinds.
-func liftOn(n int) event.Event { return event.Event{Kind: event.ObjectionLifted, OccurredAt: onDay(n)} }
+func liftOn(n int) event.Event {
+	return event.Event{Kind: event.ObjectionLifted, OccurredAt: onDay(n)}
+}
 
 var (
 	isTrue   = true
@@ -191,8 +197,9 @@ func foldContext(tb testing.TB) FoldContext {
 
 func namesOf(tb testing.TB, permissions, purposes, channels []string) *event.Names {
 	tb.Helper()
-	names, err := (*event.Names)(nil).AddScope(event.Scope{Permissions: permissions, Purposes: purposes,
-		Channels: channels})
+	names, err := (*event.Names)(nil).
+		AddScope(event.Scope{Permissions: permissions, Purposes: purposes,
+			Channels: channels})
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -230,7 +237,8 @@ func (l *testLedger) erase(e *event.Event) {
 	for _, form := range e.ReplayableParts() {
 		keys = append(keys, evidenceKey(&form))
 		if hash := SubmissionHash(&form); hash != 0 {
-			l.erasedSubmissions = append(l.erasedSubmissions, ErasedSubmission{hash, form.OccurredAt})
+			l.erasedSubmissions = append(l.erasedSubmissions,
+				ErasedSubmission{hash, form.OccurredAt})
 		}
 	}
 	for _, key := range keys {
@@ -265,7 +273,8 @@ func (l *testLedger) write(e event.Event) event.Effect {
 		l.erase(&e)
 	}
 	if erased := l.record.ErasedAt(); keep && erased != 0 &&
-		(e.Kind == event.Erased || e.Kind == event.Retracted || e.Kind == event.AttributesSet && e.OccurredAt <= erased) {
+		(e.Kind == event.Erased || e.Kind == event.Retracted || e.Kind == event.AttributesSet &&
+			e.OccurredAt <= erased) {
 		kept := l.history[:0:0]
 		for i, fate := range ErasureEffects(l.history,
 			event.Event{Kind: event.Erased, OccurredAt: erased}, nil) {

@@ -58,7 +58,9 @@ func (f *foldState) setAttributes(ev event.Event) {
 func isSetTo(answer *bool, value bool) bool { return answer != nil && *answer == value }
 
 // isGuardianAuthorisation reports whether a includes a guardian's authorization.
-func isGuardianAuthorisation(a *event.Attributes) bool { return isSetTo(a.GuardianAuthorised, true) }
+func isGuardianAuthorisation(a *event.Attributes) bool {
+	return isSetTo(a.GuardianAuthorised, true)
+}
 
 // authorisesAll reports whether the event is a guardian's authorization that names no permissions.
 // Such an event covers only the consents given so far, so a later replay would also authorize newer
@@ -423,7 +425,9 @@ func attributeKeys(e *event.Event) (keys []LookupKey) {
 // omitOldAttributes removes replayed and outdated attributes from ev, and reports whether any of
 // them differs from the recorded value. For example, if support corrects Anna's birth date, the
 // CRM's nightly sync must not restore the old one.
-func (f *foldState) omitOldAttributes(ev *event.Event, replay *attributeReplay) (isSuperseded bool) {
+func (f *foldState) omitOldAttributes(
+	ev *event.Event, replay *attributeReplay,
+) (isSuperseded bool) {
 	recorded := f.record.currentAttributes()
 	sent := &ev.Attributes
 

@@ -176,13 +176,16 @@ func (r Record) reflectsEvent(ev *event.Event, names *event.Names) bool {
 	// and opt-outs revoked, because they remain after their events stop applying.
 	return slices.ContainsFunc(r.facts(), func(word uint64) bool {
 		kind, id, at := factOf(word)
-		return consent.Time(at) == ev.OccurredAt && (kind != factSubject || id < lastSubmissionFacts)
+		return consent.Time(at) == ev.OccurredAt &&
+			(kind != factSubject || id < lastSubmissionFacts)
 	})
 }
 
 // dropErased clears Keep for new events that an erasure covers, as FoldLate does. folded lists all
 // events that were folded.
-func (c *FoldContext) dropErased(outcomes []LateOutcome, events, folded []event.Event, erasedAt consent.Time) {
+func (c *FoldContext) dropErased(
+	outcomes []LateOutcome, events, folded []event.Event, erasedAt consent.Time,
+) {
 	if erasedAt == 0 {
 		return
 	}

@@ -16,9 +16,10 @@ import (
 func TestFoldTogetherMatchesFoldLate(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		// Exclude erasures: when events are added one by one, only the store tracks erased forms.
-		all := slices.DeleteFunc(drawScenarioHistory(t, drawScenario(t).p), func(e event.Event) bool {
-			return e.Kind == event.Erased
-		})
+		all := slices.DeleteFunc(drawScenarioHistory(t, drawScenario(t).p),
+			func(e event.Event) bool {
+				return e.Kind == event.Erased
+			})
 
 		var history, added []event.Event
 		for _, e := range all {
@@ -68,7 +69,10 @@ func TestEffectsOfBackfill(t *testing.T) {
 		grantOn(5, email), eventOn(event.Withdrawn, 4, email), grantOn(3, email), grantOn(5, email),
 		eventOn(event.Objected, 2, email), eventOn(event.Withdrawn, 6, "ads/web"),
 	}
-	want := []event.Effect{event.Applied, event.Superseded, event.Superseded, event.Unchanged, event.Applied, event.Applied}
+	want := []event.Effect{
+		event.Applied, event.Superseded, event.Superseded, event.Unchanged, event.Applied,
+		event.Applied,
+	}
 
 	_, outcomes := FoldTogether(nil, nil, events, genContext)
 	for i, outcome := range outcomes {

@@ -49,8 +49,11 @@ func TestKeepProofFor(t *testing.T) {
 		email, phone int64
 		want         []consent.Time
 	}{
-		"by law":       {0, 0, []consent.Time{0, consent.TimeOf(consent.Time(10).Std().AddDate(RetentionYears, 0, 0)), 0}},
-		"emails only":  {3 * year, policy.ProofNotKept, []consent.Time{20 + 3*year, 0, 20 + 3*year}},
+		"by law": {0, 0, []consent.Time{
+			0, consent.TimeOf(consent.Time(10).Std().AddDate(RetentionYears, 0, 0)), 0,
+		}},
+		"emails only": {3 * year, policy.ProofNotKept,
+			[]consent.Time{20 + 3*year, 0, 20 + 3*year}},
 		"a short time": {0, year, []consent.Time{0, 10 + year, 0}},
 	} {
 		pol := boundPolicy(t, []policy.Permission{
@@ -75,7 +78,8 @@ func TestErasureEffects(t *testing.T) {
 		return consent.TimeOf(d)
 	}
 	call := func(date string, kind event.Kind) event.Event {
-		return withScope(emailEvent(day(date), kind), event.Scope{Permissions: []string{email, phone}})
+		return withScope(emailEvent(day(date), kind),
+			event.Scope{Permissions: []string{email, phone}})
 	}
 	history := []event.Event{
 		call("2020-02-29", event.Granted),
@@ -135,7 +139,9 @@ func TestReplayedRelationshipAfterErasure(t *testing.T) {
 	p := boundPermission(genContext.Names, "crm")
 	p.Bases, p.ErasureExemption = []consent.Basis{consent.BasisLegitimateInterest}, "legal claims"
 	p.NoticeAtCollect, p.Assessment, p.Relationships = true, "LIA", 1<<event.RelationshipCustomer
-	history := []event.Event{attributesOn(1, customer), eventOn(event.Erased, 3), attributesOn(5, customer)}
+	history := []event.Event{
+		attributesOn(1, customer), eventOn(event.Erased, 3), attributesOn(5, customer),
+	}
 	for want, later := range map[consent.Reason][]event.Event{
 		consent.ReasonNoRelationship: nil, consent.ReasonLegitimateInterest: {soldOn(6, 7)},
 	} {

@@ -19,7 +19,9 @@ func TestUseInFullRecord(t *testing.T) {
 	}
 	c := FoldContext{Names: namesOf(t, append([]string{email, phone}, names...), nil, nil)}
 
-	r := FoldHistory([]event.Event{grantOn(1, email), eventOn(event.Used, 2, email), grantOn(2, phone)}, c)
+	r := FoldHistory([]event.Event{
+		grantOn(1, email), eventOn(event.Used, 2, email), grantOn(2, phone),
+	}, c)
 	for batch := range slices.Chunk(names, event.MaxNames) {
 		use := withScope(globalEvent(r.Newest()+1, event.Used), event.Scope{Permissions: batch})
 		r, _ = Fold(r, use, c)

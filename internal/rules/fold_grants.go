@@ -140,7 +140,9 @@ func (f *foldState) noteIgnored(id event.NameID, ev *event.Event) {
 
 // limitUnconfirmed applies start and end dates to the unconfirmed grants selected by isChosen.
 // Confirmed grants are unchanged, because a third party may have submitted the dates.
-func (f *foldState) limitUnconfirmed(id event.NameID, terms event.Terms, isChosen func(limitedGrant) bool) {
+func (f *foldState) limitUnconfirmed(
+	id event.NameID, terms event.Terms, isChosen func(limitedGrant) bool,
+) {
 	list := f.record.limitedGrants(nil, id)
 	for i := range list {
 		if list[i].confirmedAt == 0 && isChosen(list[i]) {
@@ -257,7 +259,9 @@ func (f *foldState) confirm(id event.NameID, ev *event.Event) {
 // wasEvicted reports whether the consent given at submittedAt is missing from list because other
 // grants replaced it, rather than because it was canceled. If so, its double opt-in confirmation
 // applies to those grants.
-func (f *foldState) wasEvicted(list []limitedGrant, id event.NameID, submittedAt consent.Time) bool {
+func (f *foldState) wasEvicted(
+	list []limitedGrant, id event.NameID, submittedAt consent.Time,
+) bool {
 	// Anna submits a form and then withdraws, and someone enters her address again. A click in her
 	// old confirmation email must not confirm the new form. The same applies if her form was
 	// invalid.

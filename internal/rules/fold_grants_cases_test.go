@@ -52,7 +52,9 @@ func TestClickProvesDelivery(t *testing.T) {
 		}
 		return e
 	}
-	stamped, undated := func(e *event.Event) { e.Stamped = true }, func(e *event.Event) { e.Undated = true }
+	stamped, undated := func(e *event.Event) { e.Stamped = true }, func(e *event.Event) {
+		e.Undated = true
+	}
 	byWebForm := func(e *event.Event) { e.Evidence.Method = event.MethodWebForm }
 	ofForm := func(n int) func(*event.Event) {
 		return func(e *event.Event) { e.Evidence.Reference = proofOf(onDay(n)).Reference }
@@ -65,23 +67,31 @@ purposes:
   newsletter: {bases: [consent], direct_marketing: true, channels: {mail: {}, post: {}, push: {}}}
   tips: {bases: [consent], direct_marketing: true, channels: {mail: {}}}
 `, onDay(20), []foldCase{
-		{"a new form", mail, []event.Event{first, old, bounce, again, click(7, mail)}, consent.ReasonConsent},
-		{"the old form", mail, []event.Event{first, bounce, click(7, mail)}, consent.ReasonConsent},
-		{"a form that it names", mail, []event.Event{first, old, bounce, again, click(7, mail, stamped, ofForm(6))},
+		{"a new form", mail, []event.Event{first, old, bounce, again, click(7, mail)},
 			consent.ReasonConsent},
-		{"another purpose", tips, []event.Event{grantOn(1, tips), first, bounce, click(7, mail)}, consent.ReasonConsent},
-		{"bounces afterwards", mail, []event.Event{first, click(7, mail), eventOn(event.Undeliverable, 8, mail)},
+		{"the old form", mail, []event.Event{first, bounce, click(7, mail)}, consent.ReasonConsent},
+		{"a form that it names", mail,
+			[]event.Event{first, old, bounce, again, click(7, mail, stamped, ofForm(6))},
+			consent.ReasonConsent},
+		{"another purpose", tips, []event.Event{grantOn(1, tips), first, bounce, click(7, mail)},
+			consent.ReasonConsent},
+		{"bounces afterwards", mail,
+			[]event.Event{first, click(7, mail), eventOn(event.Undeliverable, 8, mail)},
 			consent.ReasonUndeliverable},
 		{"a click before", mail, []event.Event{first, old, bounce}, consent.ReasonUndeliverable},
-		{"nothing to confirm", mail, []event.Event{first, old, bounce, click(7, mail)}, consent.ReasonUndeliverable},
-		{"maybe the old click", mail, []event.Event{first, old, bounce, again, click(7, mail, stamped)},
+		{"nothing to confirm", mail, []event.Event{first, old, bounce, click(7, mail)},
+			consent.ReasonUndeliverable},
+		{"maybe the old click", mail,
+			[]event.Event{first, old, bounce, again, click(7, mail, stamped)},
 			consent.ReasonUndeliverable},
 		{"a click of unknown time", mail, []event.Event{first, bounce, click(7, mail, undated)},
 			consent.ReasonUndeliverable},
-		{"no click", mail, []event.Event{first, bounce, click(7, mail, byWebForm)}, consent.ReasonUndeliverable},
-		{"post", card, []event.Event{grantOn(1, card), first, bounce, click(7, mail)}, consent.ReasonUndeliverable},
-		{"a click that confirms push", push, []event.Event{grantOn(1, push), bounce, click(7, push)},
+		{"no click", mail, []event.Event{first, bounce, click(7, mail, byWebForm)},
 			consent.ReasonUndeliverable},
+		{"post", card, []event.Event{grantOn(1, card), first, bounce, click(7, mail)},
+			consent.ReasonUndeliverable},
+		{"a click that confirms push", push,
+			[]event.Event{grantOn(1, push), bounce, click(7, push)}, consent.ReasonUndeliverable},
 	})
 }
 
@@ -91,7 +101,9 @@ func TestInvalidConsentEndsItsForm(t *testing.T) {
 	const mail, tips = "newsletter/email", "tips/email"
 	void := func(n int, permission, reference string) event.Event {
 		e := eventOn(event.Granted, n, permission)
-		e.Evidence = event.Evidence{Method: event.MethodBoughtList, Source: "dealer", Reference: reference}
+		e.Evidence = event.Evidence{
+			Method: event.MethodBoughtList, Source: "dealer", Reference: reference,
+		}
 		return e
 	}
 	form := func(n int, reference string, change ...func(*event.Event)) event.Event {
@@ -99,7 +111,8 @@ func TestInvalidConsentEndsItsForm(t *testing.T) {
 		e.Evidence.Reference = reference
 		return e
 	}
-	click, lists := withEvidence(eventOn(event.Confirmed, 2, mail), event.Evidence{Reference: "forms/1"}), "lists/4"
+	click, lists := withEvidence(eventOn(event.Confirmed, 2, mail),
+		event.Evidence{Reference: "forms/1"}), "lists/4"
 	noSource := func(e *event.Event) { e.Evidence.Source = "" }
 	checkFolds(t, `
 purposes:
@@ -107,25 +120,32 @@ purposes:
   tips: {bases: [consent, public_task], special_category: true, direct_marketing: false,
     article_9_grounds: {public_task: 'Art. 9(2)(i)'}, channels: {email: {}}}
 `, onDay(20), []foldCase{
-		{"another form", mail, []event.Event{form(1, "forms/1"), void(5, mail, lists)}, consent.ReasonConsent},
-		{"another form that is confirmed", mail, []event.Event{form(1, "forms/1"), click, void(5, mail, lists)},
+		{"another form", mail, []event.Event{form(1, "forms/1"), void(5, mail, lists)},
 			consent.ReasonConsent},
-		{"the purpose", mail, []event.Event{form(1, "forms/1"), void(5, "newsletter", lists)}, consent.ReasonConsent},
-		{"everything", mail, []event.Event{form(1, "forms/1"), withScope(void(5, mail, lists), event.Scope{})},
+		{"another form that is confirmed", mail,
+			[]event.Event{form(1, "forms/1"), click, void(5, mail, lists)}, consent.ReasonConsent},
+		{"the purpose", mail, []event.Event{form(1, "forms/1"), void(5, "newsletter", lists)},
+			consent.ReasonConsent},
+		{"everything", mail,
+			[]event.Event{form(1, "forms/1"), withScope(void(5, mail, lists), event.Scope{})},
 			consent.ReasonConsent},
 		{"one of two forms", mail,
-			[]event.Event{form(1, "forms/1"), form(2, "forms/2"), void(5, mail, "forms/2")}, consent.ReasonConsent},
+			[]event.Event{form(1, "forms/1"), form(2, "forms/2"), void(5, mail, "forms/2")},
+			consent.ReasonConsent},
 		{"the same form", mail, []event.Event{form(1, "forms/1"), click, void(5, mail, "forms/1")},
 			consent.ReasonInvalidated},
 		{"the same form, sent twice", mail,
 			[]event.Event{form(1, "forms/1"), form(3, "forms/1"), click, void(5, mail, "forms/1")},
 			consent.ReasonInvalidated},
-		{"no reference", mail, []event.Event{form(1, "forms/1"), void(5, mail, "")}, consent.ReasonInvalidated},
-		{"a consent without proof", mail, []event.Event{form(1, "forms/1", noSource), void(5, mail, lists)},
+		{"no reference", mail, []event.Event{form(1, "forms/1"), void(5, mail, "")},
+			consent.ReasonInvalidated},
+		{"a consent without proof", mail,
+			[]event.Event{form(1, "forms/1", noSource), void(5, mail, lists)},
 			consent.ReasonInvalidated},
 		{"no other consent", mail, []event.Event{void(5, mail, lists)}, consent.ReasonInvalidated},
-		{"withdrawn since", mail, []event.Event{form(1, "forms/1"), void(5, mail, lists), eventOn(event.Withdrawn, 7, mail)},
-			consent.ReasonWithdrawn},
+		{"withdrawn since", mail, []event.Event{
+			form(1, "forms/1"), void(5, mail, lists), eventOn(event.Withdrawn, 7, mail),
+		}, consent.ReasonWithdrawn},
 		{"another basis stays closed", tips, []event.Event{grantOn(1, tips), void(5, tips, lists)},
 			consent.ReasonSpecialCategory},
 	})
@@ -141,18 +161,27 @@ purposes:
   tips: {bases: [consent], direct_marketing: true, dormant_after: 10d, channels: {email: {}}}
   sample: {bases: [consent], direct_marketing: true, dormant_after: 10d, once: true, channels: {post: {}}}
 `)
-	use := func(n int, permissions ...string) event.Event { return eventOn(event.Used, n, permissions...) }
+	use := func(n int, permissions ...string) event.Event {
+		return eventOn(event.Used, n, permissions...)
+	}
 	for _, tt := range []foldCase{
-		{"awake", mail, []event.Event{grantOn(1, mail), use(11, mail), use(21, mail)}, consent.ReasonConsent},
-		{"a day late", mail, []event.Event{grantOn(1, mail), use(12, mail), use(21, mail)}, consent.ReasonDormant},
-		{"recorded late", mail, []event.Event{grantOn(1, mail), use(25, mail), use(10, mail), use(19, mail)},
+		{"awake", mail, []event.Event{grantOn(1, mail), use(11, mail), use(21, mail)},
+			consent.ReasonConsent},
+		{"a day late", mail, []event.Event{grantOn(1, mail), use(12, mail), use(21, mail)},
+			consent.ReasonDormant},
+		{"recorded late", mail,
+			[]event.Event{grantOn(1, mail), use(25, mail), use(10, mail), use(19, mail)},
 			consent.ReasonConsent},
 		{"beside another purpose that is dormant", mail,
-			[]event.Event{grantOn(1, tips), grantOn(12, mail), use(20, tips, mail)}, consent.ReasonConsent},
+			[]event.Event{grantOn(1, tips), grantOn(12, mail), use(20, tips, mail)},
+			consent.ReasonConsent},
 		{"beside another purpose that is awake", tips,
-			[]event.Event{grantOn(1, tips), grantOn(12, mail), use(20, tips, mail)}, consent.ReasonDormant},
-		{"a new consent", mail, []event.Event{grantOn(1, mail), use(20, mail), grantOn(21, mail)}, consent.ReasonConsent},
-		{"the only use", "sample/post", []event.Event{grantOn(1, "sample/post"), use(20, "sample/post")},
+			[]event.Event{grantOn(1, tips), grantOn(12, mail), use(20, tips, mail)},
+			consent.ReasonDormant},
+		{"a new consent", mail, []event.Event{grantOn(1, mail), use(20, mail), grantOn(21, mail)},
+			consent.ReasonConsent},
+		{"the only use", "sample/post",
+			[]event.Event{grantOn(1, "sample/post"), use(20, "sample/post")},
 			consent.ReasonExpired},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

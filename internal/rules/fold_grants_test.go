@@ -37,12 +37,14 @@ func TestMultipleConsentsExample(t *testing.T) {
 		want  consent.Reason
 	}{
 		{grantOn(1, name), []int{1}, consent.ReasonUnconfirmed},
-		{event.Event{Kind: event.Confirmed, OccurredAt: onDay(2), Scope: scope}, []int{1}, consent.ReasonConsent},
+		{event.Event{Kind: event.Confirmed, OccurredAt: onDay(2), Scope: scope}, []int{1},
+			consent.ReasonConsent},
 		{grantOn(3, name), []int{1, 3}, consent.ReasonConsent},
 		{grantOn(4, name, noProof), []int{1, 3, 4}, consent.ReasonConsent},
 		{grantOn(5, name, noProof), []int{1, 3, 4, 5}, consent.ReasonConsent},
 		{grantOn(6, name, noProof), []int{1, 3, 5, 6}, consent.ReasonConsent},
-		{event.Event{Kind: event.Withdrawn, OccurredAt: onDay(7), Scope: scope}, nil, consent.ReasonWithdrawn},
+		{event.Event{Kind: event.Withdrawn, OccurredAt: onDay(7), Scope: scope}, nil,
+			consent.ReasonWithdrawn},
 	} {
 		history = append(history, step.event)
 		r := FoldHistory(history, w.c)
@@ -84,7 +86,8 @@ func TestUnprovenGrantsEvictNoDenial(t *testing.T) {
 		} {
 			t.Run(name+"/"+imported, func(t *testing.T) {
 				proven := grantOn(1, name, func(e *event.Event) { e.Evidence.NoticeVersion = 9 })
-				r := FoldHistory(append([]event.Event{attributesOn(0, customer), proven}, grants...), w.c)
+				r := FoldHistory(append([]event.Event{attributesOn(0, customer), proven},
+					grants...), w.c)
 				d := Decide(w.permission(t, name), r, Question{SimilarGoods: true}, onDay(20))
 				if d.Allowed || d.Reason != start.want {
 					t.Errorf("Decide() = %v, want DENY with reason %v", d, start.want)
@@ -145,8 +148,10 @@ func TestEvidenceForEvictedGrant(t *testing.T) {
 						"Applied and Since = 50", got, l.record.Consent(p))
 				}
 				l.write(emailEvent(70, event.Withdrawn))
-				want := FoldHistory([]event.Event{granted(1, func(e *event.Event) { e.Terms = tt.left.Terms }),
-					emailEvent(70, event.Withdrawn)}, l.c)
+				want := FoldHistory([]event.Event{
+					granted(1, func(e *event.Event) { e.Terms = tt.left.Terms }),
+					emailEvent(70, event.Withdrawn),
+				}, l.c)
 				if !want.EqualForDecisions(l.record) {
 					t.Errorf("record after a withdrawal = %x, want %x", l.record, want)
 				}
@@ -160,7 +165,8 @@ func TestEvidenceForEvictedGrant(t *testing.T) {
 func TestGrantAtInstantOfEvictedGrant(t *testing.T) {
 	l := testLedger{c: foldContext(t)}
 	for i := range maxGrants {
-		l.write(granted(consent.Time(10+i), func(e *event.Event) { e.Evidence.NoticeVersion = uint32(20 - i) }))
+		l.write(granted(consent.Time(10+i),
+			func(e *event.Event) { e.Evidence.NoticeVersion = uint32(20 - i) }))
 	}
 	l.write(granted(30, unprovenUnder(2)))
 	got := l.write(granted(30, explicit, func(e *event.Event) { e.Evidence.NoticeVersion = 0 }))
@@ -190,7 +196,9 @@ func TestTermsOutliveDenial(t *testing.T) {
 	for _, kind := range []event.Kind{event.Refused, event.Withdrawn, event.Invalidated} {
 		r := FoldHistory([]event.Event{granted(1, until(90)), emailEvent(2, kind),
 			emailEvent(3, event.GroundsRecorded)}, c)
-		for now, want := range map[consent.Time]consent.Reason{89: consent.ReasonPublicTask, 90: consent.ReasonExpired} {
+		for now, want := range map[consent.Time]consent.Reason{
+			89: consent.ReasonPublicTask, 90: consent.ReasonExpired,
+		} {
 			if d := Decide(p, r, Question{}, now); d.Reason != want {
 				t.Errorf("after %s: Decide() at time %d = %v, want %s", kind, now, d, want)
 			}
@@ -208,7 +216,8 @@ func TestConsentAfterDenialLiftsTerms(t *testing.T) {
 	for _, later := range [][]event.Event{nil, {granted(20, unprovenUnder(9))}} {
 		r := FoldHistory(append(history, later...), c)
 		if d := Decide(p, r, Question{}, 90); d.Reason != consent.ReasonPublicTask {
-			t.Errorf("Decide() with later events %+v = %v, want %s", later, d, consent.ReasonPublicTask)
+			t.Errorf("Decide() with later events %+v = %v, want %s",
+				later, d, consent.ReasonPublicTask)
 		}
 	}
 }
@@ -224,7 +233,9 @@ func TestDenialBeforeStart(t *testing.T) {
 		consent.ReasonExpired:    {granted(11, unproven)},
 		consent.ReasonPublicTask: {emailEvent(10, event.ObjectionLifted), granted(11, unproven)},
 	} {
-		history := append([]event.Event{granted(1, unproven, startingAt(90)), emailEvent(18, event.Invalidated)},
+		history := append([]event.Event{
+			granted(1, unproven, startingAt(90)), emailEvent(18, event.Invalidated),
+		},
 			between...)
 		if d := Decide(p, FoldHistory(history, c), Question{}, 100); d.Reason != want {
 			t.Errorf("Decide() after events %+v = %v, want %s", between, d, want)
@@ -245,11 +256,13 @@ func TestOnlyProofLiftsTerms(t *testing.T) {
 	}{
 		"no proof": {[]event.Event{granted(5, unproven, until(90)), granted(20, unproven)},
 			consent.ReasonExpired},
-		"no confirmation": {[]event.Event{granted(5, until(90)), granted(20)}, consent.ReasonExpired},
+		"no confirmation": {[]event.Event{granted(5, until(90)), granted(20)},
+			consent.ReasonExpired},
 		"proof and confirmation": {[]event.Event{granted(5, until(90)), granted(20),
 			emailEvent(21, event.Confirmed)}, consent.ReasonPublicTask},
 		"a void consent before both": {[]event.Event{granted(1, unproven, overriding),
-			emailEvent(2, event.Invalidated), granted(5, unproven, until(90)), granted(20, unproven)},
+			emailEvent(2, event.Invalidated), granted(5, unproven, until(90)),
+			granted(20, unproven)},
 			consent.ReasonExpired},
 		"more consents than a record keeps": {[]event.Event{granted(5, unproven, until(90)),
 			granted(20, unprovenUnder(9)), granted(21, unprovenUnder(8)), granted(22, unprovenUnder(7)),
@@ -260,7 +273,9 @@ func TestOnlyProofLiftsTerms(t *testing.T) {
 			if err := r.Validate(); err != nil {
 				t.Error(err)
 			}
-			for now, want := range map[consent.Time]consent.Reason{89: consent.ReasonPublicTask, 90: tt.want} {
+			for now, want := range map[consent.Time]consent.Reason{
+				89: consent.ReasonPublicTask, 90: tt.want,
+			} {
 				if d := Decide(p, r, Question{}, now); d.Reason != want {
 					t.Errorf("Decide() at time %d = %v, want %s", now, d, want)
 				}
@@ -288,7 +303,8 @@ purposes: {newsletter: {direct_marketing: true, channels: {post: {bases: [consen
 		grants        []event.Event
 		before, after consent.Reason // expected reasons before and from day 10
 	}{
-		{"one with proof", []event.Event{grantOn(3, name, limited)}, consent.ReasonConsent, consent.ReasonExpired},
+		{"one with proof", []event.Event{grantOn(3, name, limited)}, consent.ReasonConsent,
+			consent.ReasonExpired},
 		{"one whose proof comes late", []event.Event{grantOn(3, name, noProof, limited), late},
 			consent.ReasonConsent, consent.ReasonExpired},
 		{"one without proof", []event.Event{grantOn(3, name, noProof, limited)},
@@ -298,14 +314,15 @@ purposes: {newsletter: {direct_marketing: true, channels: {post: {bases: [consen
 		{"one without proof that starts", []event.Event{grantOn(3, name, noProof, starting)},
 			consent.ReasonNotYetValid, consent.ReasonConsent},
 		{"one without proof, and a proven one after it",
-			[]event.Event{grantOn(3, name, noProof, limited), grantOn(5, name)}, consent.ReasonConsent,
-			consent.ReasonConsent},
+			[]event.Event{grantOn(3, name, noProof, limited), grantOn(5, name)},
+			consent.ReasonConsent, consent.ReasonConsent},
 		{"one without proof, and another after it",
-			[]event.Event{grantOn(3, name, noProof, limited), grantOn(5, name, noProof)}, consent.ReasonConsent,
-			consent.ReasonExpired},
+			[]event.Event{grantOn(3, name, noProof, limited), grantOn(5, name, noProof)},
+			consent.ReasonConsent, consent.ReasonExpired},
 		{"one that was pushed out", []event.Event{grantOn(3, name, unprovenUnder(2), limited),
 			grantOn(4, name, unprovenUnder(1)), grantOn(5, name, unprovenUnder(0), explicit),
-			grantOn(6, name, unprovenUnder(0), func(e *event.Event) { e.Evidence.Source = "shop" })},
+			grantOn(6, name, unprovenUnder(0),
+				func(e *event.Event) { e.Evidence.Source = "shop" })},
 			consent.ReasonConsent, consent.ReasonExpired},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -313,7 +330,9 @@ purposes: {newsletter: {direct_marketing: true, channels: {post: {bases: [consen
 			if err := r.Validate(); err != nil {
 				t.Error(err)
 			}
-			for now, want := range map[consent.Time]consent.Reason{onDay(10) - 1: tt.before, onDay(10): tt.after} {
+			for now, want := range map[consent.Time]consent.Reason{
+				onDay(10) - 1: tt.before, onDay(10): tt.after,
+			} {
 				if d := Decide(w.permission(t, name), r, Question{}, now); d.Reason != want {
 					t.Errorf("Decide() at %v = %v, want %v", now, d, want)
 				}
@@ -404,9 +423,11 @@ func TestDenialOfPurposeAsPermission(t *testing.T) {
 	w := newFixture(t, grantsPolicy)
 	for _, denial := range []event.Event{
 		eventOn(event.Withdrawn, 3, "newsletter"), eventOn(event.Refused, 3, "newsletter"),
-		eventOn(event.Invalidated, 3, "newsletter"), objectionOn(3, event.ObjectionUnclear, "newsletter"),
+		eventOn(event.Invalidated, 3, "newsletter"),
+		objectionOn(3, event.ObjectionUnclear, "newsletter"),
 		eventOn(event.Undeliverable, 3, "newsletter"),
-		grantOn(3, "newsletter", func(e *event.Event) { e.Evidence = event.Evidence{Method: event.MethodPreTicked} }),
+		grantOn(3, "newsletter",
+			func(e *event.Event) { e.Evidence = event.Evidence{Method: event.MethodPreTicked} }),
 	} {
 		c := w.c
 		names, err := c.Names.AddScope(denial.Scope)
@@ -415,8 +436,8 @@ func TestDenialOfPurposeAsPermission(t *testing.T) {
 		}
 		c.Names = names
 		post := grantOn(1, "newsletter/post")
-		if d := Decide(w.permission(t, "newsletter/post"), FoldHistory([]event.Event{post, denial}, c),
-			Question{}, onDay(4)); d.Allowed {
+		if d := Decide(w.permission(t, "newsletter/post"),
+			FoldHistory([]event.Event{post, denial}, c), Question{}, onDay(4)); d.Allowed {
 			t.Errorf("Decide() after %v with the purpose name as its permission = %v, want DENY",
 				denial.Kind, d)
 		}
@@ -433,14 +454,17 @@ func TestConsentOfSeveralGrants(t *testing.T) {
 		events  []event.Event
 		want    Consent
 	}{
-		{"a form sent twice", strict, []event.Event{granted(10), emailEvent(11, event.Confirmed), granted(20)},
+		{"a form sent twice", strict,
+			[]event.Event{granted(10), emailEvent(11, event.Confirmed), granted(20)},
 			given(10, confirmed(11))},
-		{"and confirmed again", strict, []event.Event{granted(10), emailEvent(11, event.Confirmed), granted(20),
-			emailEvent(25, event.Confirmed)}, given(20, confirmed(25))},
+		{"and confirmed again", strict,
+			[]event.Event{granted(10), emailEvent(11, event.Confirmed), granted(20),
+				emailEvent(25, event.Confirmed)}, given(20, confirmed(25))},
 		{"an old list", strict, []event.Event{granted(10), emailEvent(11, event.Confirmed),
 			granted(20, unproven)}, given(10, confirmed(11))},
 		{"confirmed at the last instant", policy.Permission{DoubleOptIn: true, ConfirmWithin: 5},
-			[]event.Event{granted(10), emailEvent(15, event.Confirmed), granted(20)}, given(10, confirmed(15))},
+			[]event.Event{granted(10), emailEvent(15, event.Confirmed), granted(20)},
+			given(10, confirmed(15))},
 		{"nothing demanded", policy.Permission{}, []event.Event{granted(10),
 			emailEvent(11, event.Confirmed), granted(20)}, given(20)},
 		{"confirmed too late", policy.Permission{DoubleOptIn: true, ConfirmWithin: 5},
@@ -456,7 +480,8 @@ func TestConsentOfSeveralGrants(t *testing.T) {
 		{"the later has terms, and isn't confirmed", strict,
 			[]event.Event{granted(10), emailEvent(11, event.Confirmed), granted(20, until(90))},
 			given(10, confirmed(11))},
-		{"the later has terms, and is confirmed too late", policy.Permission{DoubleOptIn: true, ConfirmWithin: 5},
+		{"the later has terms, and is confirmed too late",
+			policy.Permission{DoubleOptIn: true, ConfirmWithin: 5},
 			[]event.Event{granted(10), emailEvent(11, event.Confirmed), granted(20, until(90)),
 				emailEvent(29, event.Confirmed)},
 			given(10, func(c *Consent) { c.ConfirmedAt, c.ExpiresAt = 11, 90 })},
@@ -464,10 +489,12 @@ func TestConsentOfSeveralGrants(t *testing.T) {
 			[]event.Event{granted(10, explicit), granted(20, until(90), unproven)},
 			given(10, func(c *Consent) { c.Explicit, c.ExpiresAt = true, 90 })},
 		{"the later has terms, and needs no confirmation", policy.Permission{ProofRequired: true},
-			[]event.Event{granted(10), emailEvent(11, event.Confirmed), granted(20, until(90), unproven)},
-			given(10, func(c *Consent) { c.ConfirmedAt, c.ExpiresAt = 11, 90 })},
-		{"each has terms", policy.Permission{}, []event.Event{granted(10, explicit, until(95), startingAt(15)),
-			emailEvent(11, event.Confirmed), granted(20, until(90), startingAt(12), unproven)},
+			[]event.Event{
+				granted(10), emailEvent(11, event.Confirmed), granted(20, until(90), unproven),
+			}, given(10, func(c *Consent) { c.ConfirmedAt, c.ExpiresAt = 11, 90 })},
+		{"each has terms", policy.Permission{},
+			[]event.Event{granted(10, explicit, until(95), startingAt(15)),
+				emailEvent(11, event.Confirmed), granted(20, until(90), startingAt(12), unproven)},
 			Consent{State: StateGiven, Since: 20, ValidFrom: 12, ExpiresAt: 90}},
 		{"the first had terms", strict, []event.Event{granted(10, until(90)),
 			emailEvent(11, event.Confirmed), granted(20)},
@@ -475,8 +502,9 @@ func TestConsentOfSeveralGrants(t *testing.T) {
 		{"terms end with their grant", strict,
 			[]event.Event{granted(10, until(90)), granted(20), emailEvent(21, event.Confirmed)},
 			given(20, confirmed(21))},
-		{"a withdrawal ends both", strict, []event.Event{granted(10), emailEvent(11, event.Confirmed),
-			granted(20), emailEvent(30, event.Withdrawn)},
+		{"a withdrawal ends both", strict,
+			[]event.Event{granted(10), emailEvent(11, event.Confirmed),
+				granted(20), emailEvent(30, event.Withdrawn)},
 			Consent{State: StateWithdrawn, Since: 30}},
 	}
 	for _, tt := range tests {
@@ -563,8 +591,8 @@ func TestRefusalAfterAuthorisation(t *testing.T) {
 	}
 	var history []event.Event
 	for day, e := range []event.Event{
-		grant, {Kind: event.AttributesSet, Attributes: event.Attributes{GuardianAuthorised: &yes}}, grant,
-		{Kind: event.AttributesSet, Attributes: event.Attributes{GuardianAuthorised: &no}},
+		grant, {Kind: event.AttributesSet, Attributes: event.Attributes{GuardianAuthorised: &yes}},
+		grant, {Kind: event.AttributesSet, Attributes: event.Attributes{GuardianAuthorised: &no}},
 	} {
 		e.OccurredAt = genStart + consent.Time(day)*genDay
 		history = append(history, e)

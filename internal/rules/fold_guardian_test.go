@@ -85,14 +85,17 @@ func TestGuardianRefusesAnewForAdult(t *testing.T) {
 	withReference := refusalOn(12)
 	withReference.Stamped, withReference.Evidence.Reference = true, "court/7"
 
-	for name, anew := range map[string]event.Event{"time": refusalOn(12), "reference": withReference} {
+	for name, anew := range map[string]event.Event{
+		"time": refusalOn(12), "reference": withReference,
+	} {
 		l := testLedger{c: genContext}
 		for _, e := range []event.Event{
 			attributesOn(1, born(2006, 3, 11)), refusalOn(7), anew, grantOn(17, email),
 		} {
 			l.write(e)
 		}
-		if d := Decide(p, l.record, Question{}, onDay(20)); d.Reason != consent.ReasonMinorNoGuardian {
+		if d := Decide(p, l.record, Question{},
+			onDay(20)); d.Reason != consent.ReasonMinorNoGuardian {
 			t.Errorf("Decide() after a refusal with a new %s = %v, want MINOR_NO_GUARDIAN",
 				name, d.Reason)
 		}
@@ -105,7 +108,9 @@ func TestGuardianRefusesAnewForAdult(t *testing.T) {
 func TestImportAfterChildsConsent(t *testing.T) {
 	const permission = "newsletter/post"
 	p := boundPermission(genContext.Names, permission)
-	p.Bases, p.ProofRequired = []consent.Basis{consent.BasisConsent, consent.BasisVitalInterest}, true
+	p.Bases, p.ProofRequired = []consent.Basis{
+		consent.BasisConsent, consent.BasisVitalInterest,
+	}, true
 	authorised := born(2008, 3, 10) // turns 16 on day 9
 	authorised.GuardianAuthorised = &isTrue
 	history := []event.Event{attributesOn(1, authorised), grantOn(8, permission)}
@@ -124,7 +129,8 @@ func TestImportAfterChildsConsent(t *testing.T) {
 func TestGuardianRefusalSurvivesRestore(t *testing.T) {
 	first := attributesOn(1, event.Attributes{GuardianAuthorised: new(bool)})
 	backup := []event.Event{first, retractionOf(onDay(2), first)}
-	second := attributesOn(1, event.Attributes{GuardianAuthorised: new(bool), BirthDate: new(dateOf(1950, 1, 1))})
+	second := attributesOn(1,
+		event.Attributes{GuardianAuthorised: new(bool), BirthDate: new(dateOf(1950, 1, 1))})
 	restored := backup
 	for _, s := range Survivors(append(backup[:2:2], second), nil) {
 		if s.Of == 2 {
@@ -157,7 +163,8 @@ func TestGuardianAllowsOnePermission(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l := testLedger{c: genContext}
 			for _, e := range []event.Event{
-				tt.no, said(2, &yes, permission), eventOn(event.Erased, 3), eventOn(event.Unsuppressed, 4),
+				tt.no, said(2, &yes, permission), eventOn(event.Erased, 3),
+				eventOn(event.Unsuppressed, 4),
 				attributesOn(5, event.Attributes{BirthDate: &child}), grantOn(5, permission),
 			} {
 				l.write(e)

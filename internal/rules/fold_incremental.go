@@ -72,7 +72,9 @@ func NewIncrementalFold(r Record, history []event.Event, c FoldContext) *Increme
 
 // Add is like FoldLate for the history and the events that Add has kept. If the event isn't
 // supported, ok is false, and f must not be used again.
-func (f *IncrementalFold) Add(r Record, ev event.Event) (next Record, outcome LateOutcome, ok bool) {
+func (f *IncrementalFold) Add(
+	r Record, ev event.Event,
+) (next Record, outcome LateOutcome, ok bool) {
 	// An event without an explicit time may replay an event of any other time.
 	if ev.LacksTime() {
 		return r, LateOutcome{}, false

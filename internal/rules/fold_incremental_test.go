@@ -20,7 +20,10 @@ func TestIncrementalFoldMatchesFoldLate(t *testing.T) {
 		events := drawScenarioHistory(t, p)
 		for range 30 {
 			at := genStart + consent.Time(rapid.IntRange(0, 20).Draw(t, "day"))*genDay
-			kinds := []event.Kind{event.Granted, event.Granted, event.Used, event.Withdrawn, event.Objected, event.Invalidated}
+			kinds := []event.Kind{
+				event.Granted, event.Granted, event.Used, event.Withdrawn, event.Objected,
+				event.Invalidated,
+			}
 			e := drawScenarioEvent(t, p, kinds, at)
 			e.Stamped = !e.IsDenial() && oneIn(t, 6, "stamped")
 			e.Undated = oneIn(t, 10, "undated")

@@ -73,7 +73,9 @@ func evidenceKey(e *event.Event) LookupKey { return LookupKeyOf(e).normalized() 
 
 // hasEncodedKey reports whether replays of the event are detected by a synthetic key (see
 // encodeKey) instead of by evidenceKey.
-func hasEncodedKey(e *event.Event) bool { return e.Kind == event.EvidenceAdded || isBareRevocation(e) }
+func hasEncodedKey(e *event.Event) bool {
+	return e.Kind == event.EvidenceAdded || isBareRevocation(e)
+}
 
 // statementKey returns the key that the event shares with its replays. The event must be a result
 // of SplitByPermission.

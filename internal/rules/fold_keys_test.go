@@ -14,8 +14,11 @@ import (
 func TestKeyEncodings(t *testing.T) {
 	fromCRM := func(kind event.Kind, reference string) event.Event {
 		return event.Event{
-			Kind: kind, OccurredAt: 10, Undated: true, Scope: event.Scope{Permissions: []string{"a"}},
-			Evidence: event.Evidence{Method: event.MethodPaper, Source: "crm", Reference: reference},
+			Kind: kind, OccurredAt: 10, Undated: true,
+			Scope: event.Scope{Permissions: []string{"a"}},
+			Evidence: event.Evidence{
+				Method: event.MethodPaper, Source: "crm", Reference: reference,
+			},
 		}
 	}
 	signUp, revocation := fromCRM(event.Granted, "r"), fromCRM(event.ObjectionLifted, "")
@@ -62,7 +65,9 @@ func TestSharedTimeLookup(t *testing.T) {
 	revocation := event.Event{Kind: event.ObjectionLifted, OccurredAt: 30, Stamped: true}
 	underOtherID := revocation
 	underOtherID.OccurredAt = 10
-	objection := event.Event{Kind: event.Objected, OccurredAt: 20, Evidence: event.Evidence{Source: "desk"}}
+	objection := event.Event{
+		Kind: event.Objected, OccurredAt: 20, Evidence: event.Evidence{Source: "desk"},
+	}
 	history := []event.Event{objection, revocation}
 
 	stored := map[LookupKey]consent.Time{}

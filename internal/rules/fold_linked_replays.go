@@ -89,7 +89,9 @@ func (c *FoldContext) sharedTime(ev *event.Event, part sharedPart) consent.Time 
 // SharedTimes returns the times from which an id's events apply, after backdating replays (see
 // HasSharedTime). own holds the id's events, and others the events of its linked ids. storedTime is
 // like FoldContext.StoredTime, but covers all of these ids.
-func SharedTimes(own, others []event.Event, storedTime func(LookupKey) consent.Time) (times []SharedTime) {
+func SharedTimes(
+	own, others []event.Event, storedTime func(LookupKey) consent.Time,
+) (times []SharedTime) {
 	c := FoldContext{StoredTime: storedTime, ignoresSharedTimes: true}
 	s := c.statementsOf(slices.Concat(own, others))
 	replays := s.findSourceReplays().revocations

@@ -17,7 +17,9 @@ import (
 // reports whether it applies again because history[index] was retracted. A dropped event can't
 // itself be retracted, so it applies only while the history has an earlier, identical link that
 // isn't retracted.
-func replacedLink(history []event.Event, retractedBy []int, index int) (replaced event.Event, applies bool) {
+func replacedLink(
+	history []event.Event, retractedBy []int, index int,
+) (replaced event.Event, applies bool) {
 	link := &history[index]
 	if link.Replaces == 0 || !isRetractedAt(retractedBy, index) {
 		return replaced, false

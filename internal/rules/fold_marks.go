@@ -191,7 +191,9 @@ func (f *foldState) deniedAt(id event.NameID) consent.Time {
 
 // unliftedObjection returns when the person objected to a permission, or zero if they never did or
 // later revoked the objection. On a tie the objection wins, as all blocking events do.
-func (f *foldState) unliftedObjection(objection, revocation MarkKind, id event.NameID) consent.Time {
+func (f *foldState) unliftedObjection(
+	objection, revocation MarkKind, id event.NameID,
+) consent.Time {
 	purpose, channel := f.c.Names.Parts(id)
 	objectedAt := f.record.mark(objection, id, purpose, channel)
 	if objectedAt < f.record.mark(revocation, id, purpose, channel) {
@@ -248,7 +250,9 @@ func (f *foldState) dropCovered(name event.NameID, deniedAt consent.Time) {
 // "until March", and withdraws in February. Even if the company has overriding grounds to continue
 // despite the withdrawal, it must stop in March. A future start date is kept for the same reason
 // (see Record.endIfPaused).
-func (f *foldState) coveredEnds(name event.NameID, deniedAt consent.Time, staying []int) map[event.NameID]consent.Time {
+func (f *foldState) coveredEnds(
+	name event.NameID, deniedAt consent.Time, staying []int,
+) map[event.NameID]consent.Time {
 	var ends map[event.NameID]consent.Time
 	for _, word := range f.record.facts() {
 		kind, permission, value := factOf(word)
@@ -318,7 +322,9 @@ func (f *foldState) firstEnd(permission event.NameID, a, b consent.Time) consent
 // endIfPaused returns the end date to retain if a blocking event cancels the grant at position
 // before its start date. Consenting "from June" is a request for a pause until then. It returns
 // zero if the grant had started, or if a later revocation lifted the start date.
-func (r Record) endIfPaused(scope policy.ScopeID, position int, deniedAt consent.Time) consent.Time {
+func (r Record) endIfPaused(
+	scope policy.ScopeID, position int, deniedAt consent.Time,
+) consent.Time {
 	first, _ := r.grantsOf(scope.ID)
 	start, _ := r.limits(scope.ID, position)
 	liftedAt := r.lastLifted(MarkWithdrawn, scope)
@@ -371,7 +377,9 @@ func (f *foldState) drop(kind factKind, id event.NameID) {
 }
 
 // dropFacts removes the facts for which drops returns true, and reports whether any were removed.
-func (f *foldState) dropFacts(drops func(kind factKind, id event.NameID, value consent.Time) bool) bool {
+func (f *foldState) dropFacts(
+	drops func(kind factKind, id event.NameID, value consent.Time) bool,
+) bool {
 	facts := f.record.facts()
 	kept := slices.DeleteFunc(facts, func(word uint64) bool {
 		kind, id, value := factOf(word)

@@ -14,10 +14,15 @@ import (
 
 // drawEvent draws a valid event.
 func drawEvent(t *rapid.T, at consent.Time) event.Event {
-	e := event.Event{Kind: event.Kind(rapid.IntRange(int(event.Granted), int(event.Erased)).Draw(t, "kind")),
-		OccurredAt: at}
+	e := event.Event{
+		Kind: event.Kind(rapid.IntRange(int(event.Granted), int(event.Erased)).
+			Draw(t, "kind")),
+		OccurredAt: at,
+	}
 	if rapid.IntRange(0, 2).Draw(t, "grant more often") == 0 {
-		e.Kind = rapid.SampledFrom([]event.Kind{event.Granted, event.Confirmed, event.EvidenceAdded}).Draw(t, "kind")
+		e.Kind = rapid.SampledFrom([]event.Kind{
+			event.Granted, event.Confirmed, event.EvidenceAdded,
+		}).Draw(t, "kind")
 	}
 	switch {
 	case needsPermissions(e.Kind):
@@ -38,7 +43,9 @@ func drawEvent(t *rapid.T, at consent.Time) event.Event {
 			e.Dormant = e.Scope.Permissions[:1]
 		}
 	case event.Confirmed:
-		e.Evidence.Method = rapid.SampledFrom([]event.Method{event.MethodUnknown, event.MethodEmail}).Draw(t, "method")
+		e.Evidence.Method = rapid.SampledFrom([]event.Method{
+			event.MethodUnknown, event.MethodEmail,
+		}).Draw(t, "method")
 	case event.EvidenceAdded:
 		e.Evidence = drawEvidence(t)
 		e.Evidence.Source = "audit"
@@ -93,9 +100,10 @@ func drawNames(t *rapid.T, least int, names []string) []string {
 func drawEvidence(t *rapid.T) event.Evidence {
 	return event.Evidence{
 		NoticeVersion: rapid.SampledFrom([]uint32{0, 1, 2, 3, 2024050101}).Draw(t, "notice"),
-		Method:        rapid.SampledFrom([]event.Method{event.MethodUnknown, event.MethodWebForm}).Draw(t, "method"),
-		Source:        rapid.SampledFrom([]string{"", "checkout"}).Draw(t, "source"),
-		Reference:     rapid.SampledFrom([]string{"", "forms/8812"}).Draw(t, "reference"),
+		Method: rapid.SampledFrom([]event.Method{event.MethodUnknown, event.MethodWebForm}).
+			Draw(t, "method"),
+		Source:    rapid.SampledFrom([]string{"", "checkout"}).Draw(t, "source"),
+		Reference: rapid.SampledFrom([]string{"", "forms/8812"}).Draw(t, "reference"),
 	}
 }
 
@@ -118,7 +126,9 @@ func drawAttributes(t *rapid.T) event.Attributes {
 		return rapid.Ptr(rapid.Bool(), true).Draw(t, label)
 	}
 	return event.Attributes{
-		BirthDate: rapid.Ptr(rapid.SampledFrom([]event.Date{{}, dateOf(1960, 2, 29), dateOf(1965, 12, 31)}),
+		BirthDate: rapid.Ptr(rapid.SampledFrom([]event.Date{
+			{}, dateOf(1960, 2, 29), dateOf(1965, 12, 31),
+		}),
 			true).Draw(t, "birth date"),
 		Country: rapid.Ptr(rapid.SampledFrom([]string{"", "DE", "AT", "ZZ"}), true).
 			Draw(t, "country"),
@@ -255,8 +265,8 @@ func TestTiesDeny(t *testing.T) {
 	})
 }
 
-// isGrantedLater reports whether e is a withdrawal or refusal and r holds a later consent within its
-// scope.
+// isGrantedLater reports whether e is a withdrawal or refusal and r holds a later consent within
+// its scope.
 func isGrantedLater(e *event.Event, r Record, n *event.Names) bool {
 	return (e.Kind == event.Withdrawn || e.Kind == event.Refused) && len(r.LaterConsents(*e, n)) > 0
 }

@@ -51,7 +51,10 @@ func TestReplayRunsChangeNothing(t *testing.T) {
 			}
 			if len(all) > 0 && rapid.IntRange(0, 20).Draw(t, "retract") == 0 {
 				of := rapid.SampledFrom(all).Draw(t, "retracted")
-				e = event.Event{Kind: event.Retracted, OccurredAt: e.OccurredAt, Retraction: event.Retraction{Of: of.ID()}}
+				e = event.Event{
+					Kind: event.Retracted, OccurredAt: e.OccurredAt,
+					Retraction: event.Retraction{Of: of.ID()},
+				}
 			}
 			e.Recorded.Index = 1
 			e.Undated = e.Kind != event.AttributesSet && e.Kind != event.Retracted &&

@@ -13,7 +13,9 @@ import (
 // never extends it (see foldState.absorbReplay).
 
 // isSubmission reports whether the event is a consent with a reference. It may be invalid.
-func isSubmission(e *event.Event) bool { return e.Kind == event.Granted && e.Evidence.Reference != "" }
+func isSubmission(e *event.Event) bool {
+	return e.Kind == event.Granted && e.Evidence.Reference != ""
+}
 
 // IsReplayOf reports whether e has the same evidence as the given earlier event. If so, e is a
 // replay of it, unless e has an explicit time. e must come from SplitByPermission.
@@ -22,12 +24,12 @@ func IsReplayOf(e, original *event.Event) bool {
 	return e.IsReplayable() && slices.ContainsFunc(original.ReplayableParts(), hasSameKey)
 }
 
-// MayRepeatOrContradict reports whether previous, an earlier event from the same source, may repeat or
-// contradict e. Only such events matter in deciding whether e is a replay. For attributes, only the
-// reference and scope are compared.
+// MayRepeatOrContradict reports whether previous, an earlier event from the same source, may repeat
+// or contradict e. Only such events matter in deciding whether e is a replay. For attributes, only
+// the reference and scope are compared.
 //
-// The fold has its own comparisons, which unlike MayRepeatOrContradict ignore Evidence.Method: sources.lastValue
-// for attributes, and overlaps for revocations.
+// The fold has its own comparisons, which unlike MayRepeatOrContradict ignore Evidence.Method:
+// sources.lastValue for attributes, and overlaps for revocations.
 func MayRepeatOrContradict(e, previous *event.Event) bool {
 	sharesName := sharesName(e, previous)
 
@@ -190,7 +192,9 @@ func (f *foldState) absorbReplay(list []limitedGrant, added *limitedGrant, ev *e
 
 // namedSubmission looks up the submission that a confirmation or use refers to. It returns the time
 // from which that submission applies, and whether it was found.
-func (f *foldState) namedSubmission(id event.NameID, ev *event.Event) (at consent.Time, named bool) {
+func (f *foldState) namedSubmission(
+	id event.NameID, ev *event.Event,
+) (at consent.Time, named bool) {
 	if ev.Evidence.Reference == "" || f.submissions == nil {
 		return 0, false
 	}

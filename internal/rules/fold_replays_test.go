@@ -26,8 +26,12 @@ purposes:
 		return e
 	}
 	oldForm := func(e *event.Event) { e.Evidence = proof }
-	endsOn := func(n int) func(*event.Event) { return func(e *event.Event) { e.Terms.ExpiresAt = onDay(n) } }
-	startsOn := func(n int) func(*event.Event) { return func(e *event.Event) { e.Terms.ValidFrom = onDay(n) } }
+	endsOn := func(n int) func(*event.Event) {
+		return func(e *event.Event) { e.Terms.ExpiresAt = onDay(n) }
+	}
+	startsOn := func(n int) func(*event.Event) {
+		return func(e *event.Event) { e.Terms.ValidFrom = onDay(n) }
+	}
 	lift := withEvidence(liftOn(2), event.Evidence{Reference: "calls/1"})
 	again := lift
 	again.OccurredAt = onDay(4)
@@ -43,21 +47,25 @@ purposes:
 		want             consent.Reason
 	}{
 		{"a consent with a later end", mail,
-			[]event.Event{grantOn(1, mail, oldForm, endsOn(5)), stamped(grantOn(6, mail, oldForm, endsOn(90)))},
-			consent.ReasonExpired},
+			[]event.Event{
+				grantOn(1, mail, oldForm, endsOn(5)),
+				stamped(grantOn(6, mail, oldForm, endsOn(90))),
+			}, consent.ReasonExpired},
 		{"a consent with an earlier start", mail,
 			[]event.Event{grantOn(1, mail, oldForm, startsOn(50)),
 				stamped(grantOn(6, mail, oldForm, startsOn(2)))},
 			consent.ReasonNotYetValid},
 		{"the end of an objection", post,
 			[]event.Event{attributesOn(0, customer), objectionOn(1, event.ObjectionMarketing), lift,
-				objectionOn(3, event.ObjectionMarketing), stamped(again)}, consent.ReasonObjectedMarketing},
+				objectionOn(3, event.ObjectionMarketing), stamped(again)},
+			consent.ReasonObjectedMarketing},
 		{"an authorisation, after an erasure", mail,
 			[]event.Event{globalEvent(onDay(3), event.Erased), child, newForm, stamped(authorised)},
 			consent.ReasonMinorNoGuardian},
 		{"a sale to come, after an erasure", post,
-			[]event.Event{globalEvent(onDay(3), event.Erased), attributesOn(4, customer), stamped(sameDay)},
-			consent.ReasonErased},
+			[]event.Event{
+				globalEvent(onDay(3), event.Erased), attributesOn(4, customer), stamped(sameDay),
+			}, consent.ReasonErased},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -74,7 +82,9 @@ purposes:
 func TestRetractedRetractionSurvives(t *testing.T) {
 	withdrawal := eventOn(event.Withdrawn, 1)
 	retract := func(n int, e event.Event) event.Event {
-		return event.Event{Kind: event.Retracted, OccurredAt: onDay(n), Retraction: event.Retraction{Of: e.ID()}}
+		return event.Event{
+			Kind: event.Retracted, OccurredAt: onDay(n), Retraction: event.Retraction{Of: e.ID()},
+		}
 	}
 	mistake := retract(2, withdrawal)
 	list := Survivors([]event.Event{withdrawal, mistake, retract(3, mistake)}, nil)
@@ -102,7 +112,9 @@ purposes:
 	// event returns an event for the given day and form. Undated events come from the CRM.
 	ev := func(kind event.Kind, day int, form string, change ...func(*event.Event)) event.Event {
 		e := eventOn(kind, day)
-		e.Evidence = event.Evidence{Method: event.MethodWebForm, Source: "shop", Reference: form, NoticeVersion: 2}
+		e.Evidence = event.Evidence{
+			Method: event.MethodWebForm, Source: "shop", Reference: form, NoticeVersion: 2,
+		}
 		if day == undated {
 			e.OccurredAt, e.Stamped = onDay(25), true
 			e.Evidence.Method, e.Evidence.Source = event.MethodApp, "crm"
@@ -126,83 +138,107 @@ purposes:
 		events           []event.Event
 		want             consent.Reason
 	}{
-		{"by another system, after a no", "offers", []event.Event{grant(5, "f"), no, grant(undated, "f")},
-			consent.ReasonWithdrawn},
-		{"a new form after a no", "offers", []event.Event{grant(5, "f"), no, grant(undated, "g")}, consent.ReasonConsent},
+		{"by another system, after a no", "offers",
+			[]event.Event{grant(5, "f"), no, grant(undated, "f")}, consent.ReasonWithdrawn},
+		{"a new form after a no", "offers", []event.Event{grant(5, "f"), no, grant(undated, "g")},
+			consent.ReasonConsent},
 		{"the first arrives last", "offers", []event.Event{no, grant(undated, "f"), grant(5, "f")},
 			consent.ReasonWithdrawn},
-		{"pre-ticked at first", "offers", []event.Event{grant(5, "f", preTicked), grant(undated, "f")},
+		{"pre-ticked at first", "offers",
+			[]event.Event{grant(5, "f", preTicked), grant(undated, "f")},
 			consent.ReasonInvalidated},
 		{"proven later", "offers", []event.Event{grant(4, ""), ev(event.EvidenceAdded, 5, "f"), no,
 			grant(undated, "f")}, consent.ReasonWithdrawn},
 		{"retracted", "offers", []event.Event{mistake, grant(undated, "f"),
-			{Kind: event.Retracted, OccurredAt: onDay(6), Retraction: event.Retraction{Of: mistake.ID()}}},
+			{
+				Kind: event.Retracted, OccurredAt: onDay(6),
+				Retraction: event.Retraction{Of: mistake.ID()},
+			}},
 			consent.ReasonNoConsent},
-		{"under a new notice", "offers", []event.Event{grant(5, "f", oldNotice), grant(undated, "f")},
+		{"under a new notice", "offers",
+			[]event.Event{grant(5, "f", oldNotice), grant(undated, "f")},
 			consent.ReasonNoticeOutdated},
-		{"with a date, under a new notice", "offers", []event.Event{grant(5, "f", oldNotice), grant(9, "f")},
-			consent.ReasonConsent},
+		{"with a date, under a new notice", "offers",
+			[]event.Event{grant(5, "f", oldNotice), grant(9, "f")}, consent.ReasonConsent},
 		{"now explicit", "health", []event.Event{grant(5, "f"), grant(undated, "f", explicit)},
 			consent.ReasonSpecialCategory},
-		{"after its end", "offers", []event.Event{grant(5, "f", until(9)), grant(undated, "f")}, consent.ReasonExpired},
-		{"with its date, without its end", "offers", []event.Event{grant(5, "f", until(9)), grant(5, "f")},
+		{"after its end", "offers", []event.Event{grant(5, "f", until(9)), grant(undated, "f")},
 			consent.ReasonExpired},
-		{"with another date, without its end", "offers", []event.Event{grant(5, "f", until(9)), grant(6, "f")},
-			consent.ReasonExpired},
-		{"with another date, after the policy's term", "news", []event.Event{grant(1, "f"), grant(15, "f")},
+		{"with its date, without its end", "offers",
+			[]event.Event{grant(5, "f", until(9)), grant(5, "f")}, consent.ReasonExpired},
+		{"with another date, without its end", "offers",
+			[]event.Event{grant(5, "f", until(9)), grant(6, "f")}, consent.ReasonExpired},
+		{"with another date, after the policy's term", "news",
+			[]event.Event{grant(1, "f"), grant(15, "f")}, consent.ReasonConsent},
+		{"with a date after a no", "news", []event.Event{grant(1, "f"), no, grant(15, "f")},
 			consent.ReasonConsent},
-		{"with a date after a no", "news", []event.Event{grant(1, "f"), no, grant(15, "f")}, consent.ReasonConsent},
 		{"with a date after a no, and an end before", "news",
 			[]event.Event{grant(1, "f", until(20)), no, grant(15, "f")}, consent.ReasonExpired},
-		{"without a reference", "any", []event.Event{grant(5, "f"), no, grant(undated, "")}, consent.ReasonWithdrawn},
-		{"without a reference, and never before", "any", []event.Event{no, grant(undated, "")}, consent.ReasonWithdrawn},
-		{"without a reference, after its end", "any", []event.Event{grant(5, "", until(9)), grant(undated, "")},
-			consent.ReasonExpired},
+		{"without a reference", "any", []event.Event{grant(5, "f"), no, grant(undated, "")},
+			consent.ReasonWithdrawn},
+		{"without a reference, and never before", "any", []event.Event{no, grant(undated, "")},
+			consent.ReasonWithdrawn},
+		{"without a reference, after its end", "any",
+			[]event.Event{grant(5, "", until(9)), grant(undated, "")}, consent.ReasonExpired},
 
 		{"another form is confirmed", "strict", []event.Event{grant(5, "f"), grant(6, "g"),
 			ev(event.Confirmed, 7, "g"), grant(8, "h", until(9))}, consent.ReasonConsent},
-		{"the old form is confirmed again", "strict", []event.Event{grant(5, "f"), ev(event.Confirmed, 6, "f"), no,
-			grant(9, "g"), ev(event.Confirmed, undated, "f")}, consent.ReasonUnconfirmed},
-		{"a form is confirmed before it", "strict", []event.Event{grant(5, "f"), ev(event.Confirmed, 6, "g"),
-			grant(7, "g")}, consent.ReasonUnconfirmed},
-		{"the first of five forms is confirmed", "strict", []event.Event{grant(5, "f"), grant(6, "g"),
-			grant(7, "h"), grant(8, "i"), grant(9, "j"), ev(event.Confirmed, 10, "f")}, consent.ReasonConsent},
-		{"by a reference of its own", "strict", []event.Event{grant(5, "f"), ev(event.Confirmed, 6, "mails/7")},
+		{"the old form is confirmed again", "strict",
+			[]event.Event{grant(5, "f"), ev(event.Confirmed, 6, "f"), no,
+				grant(9, "g"), ev(event.Confirmed, undated, "f")}, consent.ReasonUnconfirmed},
+		{"a form is confirmed before it", "strict",
+			[]event.Event{grant(5, "f"), ev(event.Confirmed, 6, "g"),
+				grant(7, "g")}, consent.ReasonUnconfirmed},
+		{"the first of five forms is confirmed", "strict",
+			[]event.Event{grant(5, "f"), grant(6, "g"),
+				grant(7, "h"), grant(8, "i"), grant(9, "j"), ev(event.Confirmed, 10, "f")},
 			consent.ReasonConsent},
-		{"without a reference, after a no", "strict", []event.Event{grant(5, "f"), no, grant(9, "g"),
-			ev(event.Confirmed, undated, "")}, consent.ReasonConsent},
+		{"by a reference of its own", "strict",
+			[]event.Event{grant(5, "f"), ev(event.Confirmed, 6, "mails/7")}, consent.ReasonConsent},
+		{"without a reference, after a no", "strict",
+			[]event.Event{grant(5, "f"), no, grant(9, "g"),
+				ev(event.Confirmed, undated, "")}, consent.ReasonConsent},
 		{"which the policy refuses", "named", []event.Event{grant(5, "f"), no, grant(9, "g"),
 			ev(event.Confirmed, undated, "")}, consent.ReasonUnconfirmed},
 		{"which has a date", "named", []event.Event{grant(5, "f"), no, grant(9, "g"),
 			ev(event.Confirmed, 10, "")}, consent.ReasonConsent},
-		{"and is followed by one with a reference", "named", []event.Event{grant(5, "f"), no, grant(9, "g"),
-			ev(event.Confirmed, undated, ""), ev(event.Confirmed, 26, "g")}, consent.ReasonConsent},
+		{"and is followed by one with a reference", "named",
+			[]event.Event{grant(5, "f"), no, grant(9, "g"),
+				ev(event.Confirmed, undated, ""), ev(event.Confirmed, 26, "g")},
+			consent.ReasonConsent},
 		{"which can be about one form alone", "named", []event.Event{grant(5, "f"),
 			ev(event.Confirmed, undated, "")}, consent.ReasonConsent},
 		{"a stranger's form has an end, before the click", "strict", []event.Event{grant(5, "f"),
 			grant(6, "g", until(9)), ev(event.Confirmed, 7, "f")}, consent.ReasonConsent},
-		{"her second form has an end", "strict", []event.Event{grant(5, "f"), grant(6, "g", until(9)),
-			ev(event.Confirmed, 7, "f"), ev(event.Confirmed, 8, "g")}, consent.ReasonExpired},
+		{"her second form has an end", "strict",
+			[]event.Event{grant(5, "f"), grant(6, "g", until(9)),
+				ev(event.Confirmed, 7, "f"), ev(event.Confirmed, 8, "g")}, consent.ReasonExpired},
 
-		{"one of two is used", "back", []event.Event{grant(10, "f"), grant(11, "g"), ev(event.Used, 12, "")},
+		{"one of two is used", "back",
+			[]event.Event{grant(10, "f"), grant(11, "g"), ev(event.Used, 12, "")},
 			consent.ReasonConsent},
-		{"both are used", "back", []event.Event{grant(10, "f"), grant(11, "g"), ev(event.Used, 12, ""),
-			ev(event.Used, 13, "")}, consent.ReasonExpired},
-		{"the second is used twice", "back", []event.Event{grant(10, "f"), grant(11, "g"), ev(event.Used, 12, "g"),
-			ev(event.Used, 13, "g")}, consent.ReasonConsent},
-		{"the first had expired before the use", "back", []event.Event{grant(1, "f"), grant(22, "g"),
-			ev(event.Used, 23, "")}, consent.ReasonExpired},
+		{"both are used", "back",
+			[]event.Event{grant(10, "f"), grant(11, "g"), ev(event.Used, 12, ""),
+				ev(event.Used, 13, "")}, consent.ReasonExpired},
+		{"the second is used twice", "back",
+			[]event.Event{grant(10, "f"), grant(11, "g"), ev(event.Used, 12, "g"),
+				ev(event.Used, 13, "g")}, consent.ReasonConsent},
+		{"the first had expired before the use", "back",
+			[]event.Event{grant(1, "f"), grant(22, "g"),
+				ev(event.Used, 23, "")}, consent.ReasonExpired},
 		{"the first has expired since", "back", []event.Event{grant(7, "f"), grant(22, "g"),
 			ev(event.Used, 23, "")}, consent.ReasonConsent},
 		{"the form that is left has expired", "back", []event.Event{grant(7, "f"), grant(22, "g"),
 			ev(event.Used, 23, "g")}, consent.ReasonExpired},
-		{"a form without proof begins after the use", "back", []event.Event{grant(10, "f"), ev(event.Used, 12, ""),
-			grant(13, "", startingAt(onDay(26)))}, consent.ReasonExpired},
+		{"a form without proof begins after the use", "back",
+			[]event.Event{grant(10, "f"), ev(event.Used, 12, ""),
+				grant(13, "", startingAt(onDay(26)))}, consent.ReasonExpired},
 		{"a list has an older one", "back", []event.Event{grant(10, "f"), ev(event.Used, 12, ""),
 			grant(9, "g", func(e *event.Event) { e.Undated = true })}, consent.ReasonExpired},
-		{"four forms without proof after one that begins later", "offers", []event.Event{grant(5, "f"),
-			ev(event.Confirmed, 6, "f"), grant(7, "", startingAt(onDay(29))), grant(8, ""), grant(9, ""),
-			grant(10, "")}, consent.ReasonNotYetValid},
+		{"four forms without proof after one that begins later", "offers",
+			[]event.Event{grant(5, "f"),
+				ev(event.Confirmed, 6, "f"), grant(7, "", startingAt(onDay(29))), grant(8, ""),
+				grant(9, ""), grant(10, "")}, consent.ReasonNotYetValid},
 		{"the used form is replayed", "back", []event.Event{grant(10, "f"), ev(event.Used, 12, ""),
 			grant(undated, "f")}, consent.ReasonExpired},
 	}

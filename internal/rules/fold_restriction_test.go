@@ -28,12 +28,16 @@ func TestUndatedConsentOverridesNoRestriction(t *testing.T) {
 	}{
 		"with a time":          {[]event.Event{restricted, dated}, nil, consent.ReasonConsent},
 		"with a new reference": {[]event.Event{restricted, newForm}, nil, consent.ReasonConsent},
-		"with neither":         {[]event.Event{restricted, unidentified}, nil, consent.ReasonRestricted},
-		"from a list":          {[]event.Event{restricted, row}, nil, consent.ReasonRestricted},
-		"a replay of a row":    {[]event.Event{restricted, row, replayOfRow}, nil, consent.ReasonRestricted},
+		"with neither": {[]event.Event{restricted, unidentified}, nil,
+			consent.ReasonRestricted},
+		"from a list": {[]event.Event{restricted, row}, nil, consent.ReasonRestricted},
+		"a replay of a row": {[]event.Event{restricted, row, replayOfRow}, nil,
+			consent.ReasonRestricted},
 
-		"restricted elsewhere": {[]event.Event{row}, []event.Event{restricted}, consent.ReasonRestricted},
-		"a row elsewhere":      {[]event.Event{restricted, replayOfRow}, []event.Event{row}, consent.ReasonRestricted},
+		"restricted elsewhere": {[]event.Event{row}, []event.Event{restricted},
+			consent.ReasonRestricted},
+		"a row elsewhere": {[]event.Event{restricted, replayOfRow}, []event.Event{row},
+			consent.ReasonRestricted},
 	} {
 		other := FoldHistory(tt.other, genContext)
 		r := FoldHistory(tt.own, genContext).WithDenialsOf(other, genTenant(true))

@@ -28,7 +28,9 @@ func retractionOf(at consent.Time, e event.Event) event.Event {
 
 // drawRetractions appends retractions of random events, including other retractions. It also
 // returns the events that remain in effect.
-func drawRetractions(t *rapid.T, events []event.Event, of func(event.Event) bool) (with, counting []event.Event) {
+func drawRetractions(
+	t *rapid.T, events []event.Event, of func(event.Event) bool,
+) (with, counting []event.Event) {
 	with = events
 	at := events[len(events)-1].OccurredAt
 	named := map[int][]int{}
@@ -63,7 +65,8 @@ func drawRetractions(t *rapid.T, events []event.Event, of func(event.Event) bool
 func TestRetractedEventsHaveNoEffect(t *testing.T) {
 	c := foldContext(t)
 	testrapid.Check(t, func(t *rapid.T) {
-		events, counting := drawRetractions(t, drawHistory(t), func(event.Event) bool { return true })
+		events, counting := drawRetractions(t, drawHistory(t),
+			func(event.Event) bool { return true })
 		want := FoldHistory(counting, c)
 		got := FoldHistory(rapid.Permutation(events).Draw(t, "order"), c)
 		if err := got.Validate(); err != nil {
@@ -119,8 +122,11 @@ func TestRetractionsArriveInAnyOrder(t *testing.T) {
 func TestRetractedErasure(t *testing.T) {
 	w := newFixture(t, retractionPolicy)
 	l := testLedger{c: w.c}
-	consented, erasure := grantOn(1, "newsletter/email"), event.Event{Kind: event.Erased, OccurredAt: onDay(3)}
-	for _, e := range []event.Event{consented, eventOn(event.Objected, 2, "newsletter/phone"), erasure} {
+	consented, erasure := grantOn(1,
+		"newsletter/email"), event.Event{Kind: event.Erased, OccurredAt: onDay(3)}
+	for _, e := range []event.Event{
+		consented, eventOn(event.Objected, 2, "newsletter/phone"), erasure,
+	} {
 		l.write(e)
 	}
 	retraction := retractionOf(onDay(4), erasure)
@@ -171,7 +177,8 @@ func TestRetractionEffects(t *testing.T) {
 		{"what isn't there", base, retractionOf(40, granted(11)), event.Unchanged},
 		{"the same retraction again", retracted, retracted[3], event.Unchanged},
 		{"what was retracted arrives again", retracted, second, event.Superseded},
-		{"an equal event at another time", retracted, globalEvent(31, event.Withdrawn), event.Applied},
+		{"an equal event at another time", retracted, globalEvent(31, event.Withdrawn),
+			event.Applied},
 		{"what counts arrives again", retracted, first, event.Unchanged},
 	}
 	for _, tt := range tests {
@@ -189,8 +196,9 @@ func TestRetractionEffects(t *testing.T) {
 func TestRetractionAffectsOnlyNamedEvent(t *testing.T) {
 	w := newFixture(t, retractionPolicy)
 	for _, denial := range []event.Event{
-		{Kind: event.Withdrawn}, {Kind: event.Refused}, {Kind: event.Invalidated}, {Kind: event.Objected},
-		{Kind: event.Suppressed}, {Kind: event.Restricted}, {Kind: event.Undeliverable},
+		{Kind: event.Withdrawn}, {Kind: event.Refused}, {Kind: event.Invalidated},
+		{Kind: event.Objected}, {Kind: event.Suppressed}, {Kind: event.Restricted},
+		{Kind: event.Undeliverable},
 	} {
 		t.Run(denial.Kind.String(), func(t *testing.T) {
 			first, mistaken := denial, denial

@@ -149,7 +149,9 @@ func (s *sources) canIgnoreRemoved(revocation *event.Event, related []int, at co
 // sent a blocking event for them in between. Each part is dated at the first resend after its
 // blocking event. since is when the revocation was first sent, and related is the result of
 // relatedTo.
-func (s *sources) renewals(revocation *event.Event, related []int, since consent.Time) (renewals []renewal) {
+func (s *sources) renewals(
+	revocation *event.Event, related []int, since consent.Time,
+) (renewals []renewal) {
 	var laterRevocations []*event.Event
 	for _, i := range related {
 		ev := &s.events[i]
@@ -207,8 +209,8 @@ func overlaps(e, other *event.Event) bool {
 func includes(e, revocation *event.Event) bool {
 	// The objection kinds must be covered too: an objection to profiling alone doesn't cover a
 	// revocation of all objections.
-	isOtherKind := revocation.Kind == event.ObjectionLifted && e.Objection != event.ObjectionUnclear &&
-		e.Objection != revocation.Objection
+	isOtherKind := revocation.Kind == event.ObjectionLifted &&
+		e.Objection != event.ObjectionUnclear && e.Objection != revocation.Objection
 
 	switch {
 	case isOtherKind:

@@ -221,7 +221,8 @@ func (s *sources) originalOfAttribute(
 	ev *event.Event, field attributeField,
 ) (first original, isGone, isNamed bool) {
 	last := s.lastValue(ev, field)
-	if last >= 0 && fieldValue(&s.events[last].Attributes, field) == fieldValue(&ev.Attributes, field) {
+	if last >= 0 &&
+		fieldValue(&s.events[last].Attributes, field) == fieldValue(&ev.Attributes, field) {
 		return s.own(last), false, true
 	}
 
@@ -307,7 +308,8 @@ func (c *FoldContext) ReplacedBy(events []event.Event) (run []int) {
 		// this link. Attribute events count as replays only if Verbatim is set (see CanBeReplaced).
 		replaysAllAttributes := ev.Verbatim && replays[i] != nil && replays[i].replayed == fields
 		isReplay := ev.Kind == event.Linked || replaysAllAttributes
-		isAboutOtherFields := ev.Kind == event.AttributesSet && fields&presentFields(&added.Attributes) == 0
+		isAboutOtherFields := ev.Kind == event.AttributesSet &&
+			fields&presentFields(&added.Attributes) == 0
 		if !isReplay && !isAboutOtherFields {
 			run = nil
 		}

@@ -18,66 +18,89 @@ func TestConsentAfterEvents(t *testing.T) {
 		effects []event.Effect // expected effect of each event
 		want    Consent
 	}{
-		{"nothing", []event.Event{globalEvent(5, event.Deliverable)}, []event.Effect{event.Applied}, Consent{}},
+		{"nothing", []event.Event{globalEvent(5, event.Deliverable)},
+			[]event.Effect{event.Applied}, Consent{}},
 		{"given", []event.Event{granted(10)}, []event.Effect{event.Applied}, given(10)},
-		{"given, unproven", []event.Event{granted(10, unproven)}, []event.Effect{event.Applied}, given(10, bare)},
+		{"given, unproven", []event.Event{granted(10, unproven)}, []event.Effect{event.Applied},
+			given(10, bare)},
 		{"given until", []event.Event{granted(10, until(90))}, []event.Effect{event.Applied},
 			given(10, func(c *Consent) { c.ExpiresAt = 90 })},
-		{"requested", []event.Event{emailEvent(10, event.Requested), emailEvent(20, event.Requested)},
-			[]event.Effect{event.Applied, event.Applied}, Consent{State: StateRequested, Since: 20}},
+		{"requested",
+			[]event.Event{
+				emailEvent(10, event.Requested), emailEvent(20, event.Requested),
+			}, []event.Effect{event.Applied, event.Applied},
+			Consent{State: StateRequested, Since: 20}},
 		{"requested after the grant", []event.Event{granted(10), emailEvent(20, event.Requested)},
 			[]event.Effect{event.Applied, event.Superseded}, given(10)},
 		{"requested after a withdrawal", []event.Event{emailEvent(10, event.Withdrawn),
 			emailEvent(20, event.Requested)}, []event.Effect{event.Applied, event.Superseded},
 			Consent{State: StateWithdrawn, Since: 10}},
-		{"withdrawn", []event.Event{granted(10), emailEvent(20, event.Withdrawn)}, []event.Effect{event.Applied, event.Applied},
+		{"withdrawn", []event.Event{granted(10), emailEvent(20, event.Withdrawn)},
+			[]event.Effect{event.Applied, event.Applied},
 			Consent{State: StateWithdrawn, Since: 20}},
 		{"withdrawn at the same time", []event.Event{emailEvent(10, event.Withdrawn), granted(10)},
-			[]event.Effect{event.Applied, event.Superseded}, Consent{State: StateWithdrawn, Since: 10}},
-		{"withdrawn twice at the same time", []event.Event{granted(10), emailEvent(20, event.Withdrawn),
-			withEvidence(emailEvent(20, event.Withdrawn), event.Evidence{Source: "hotline"})},
-			[]event.Effect{event.Applied, event.Applied, event.Unchanged}, Consent{State: StateWithdrawn, Since: 20}},
+			[]event.Effect{event.Applied, event.Superseded},
+			Consent{State: StateWithdrawn, Since: 10}},
+		{"withdrawn twice at the same time",
+			[]event.Event{granted(10), emailEvent(20, event.Withdrawn),
+				withEvidence(emailEvent(20, event.Withdrawn), event.Evidence{Source: "hotline"})},
+			[]event.Effect{event.Applied, event.Applied, event.Unchanged},
+			Consent{State: StateWithdrawn, Since: 20}},
 		{"withdrawn before", []event.Event{emailEvent(5, event.Withdrawn), granted(10)},
 			[]event.Effect{event.Applied, event.Applied}, given(10)},
-		{"a grant from before the withdrawal", []event.Event{emailEvent(20, event.Withdrawn), granted(10)},
-			[]event.Effect{event.Applied, event.Superseded}, Consent{State: StateWithdrawn, Since: 20}},
+		{"a grant from before the withdrawal",
+			[]event.Event{emailEvent(20, event.Withdrawn), granted(10)}, []event.Effect{
+				event.Applied, event.Superseded,
+			}, Consent{State: StateWithdrawn, Since: 20}},
 		{"everything withdrawn", []event.Event{granted(10), globalEvent(20, event.Withdrawn)},
-			[]event.Effect{event.Applied, event.Applied}, Consent{State: StateWithdrawn, Since: 20}},
+			[]event.Effect{event.Applied, event.Applied},
+			Consent{State: StateWithdrawn, Since: 20}},
 		{"the purpose refused", []event.Event{granted(10),
-			withScope(globalEvent(20, event.Refused), event.Scope{Purposes: []string{"newsletter"}})},
+			withScope(globalEvent(20, event.Refused),
+				event.Scope{Purposes: []string{"newsletter"}})},
 			[]event.Effect{event.Applied, event.Applied}, Consent{State: StateRefused, Since: 20}},
 		{"the channel withdrawn", []event.Event{granted(10),
 			withScope(globalEvent(20, event.Withdrawn), event.Scope{Channels: []string{"email"}})},
-			[]event.Effect{event.Applied, event.Applied}, Consent{State: StateWithdrawn, Since: 20}},
+			[]event.Effect{event.Applied, event.Applied},
+			Consent{State: StateWithdrawn, Since: 20}},
 		{"another channel withdrawn", []event.Event{granted(10),
 			withScope(globalEvent(20, event.Withdrawn), event.Scope{Channels: []string{"phone"}})},
 			[]event.Effect{event.Applied, event.Applied}, given(10)},
 		{"withdrawn before refused at the same time",
-			[]event.Event{emailEvent(20, event.Refused), emailEvent(20, event.Withdrawn)}, []event.Effect{event.Applied, event.Applied},
+			[]event.Event{emailEvent(20, event.Refused), emailEvent(20, event.Withdrawn)},
+			[]event.Effect{event.Applied, event.Applied},
 			Consent{State: StateWithdrawn, Since: 20}},
 		{"objected", []event.Event{granted(10), emailEvent(20, event.Objected)},
 			[]event.Effect{event.Applied, event.Applied}, given(10)},
 		{"pre-ticked", []event.Event{granted(10, preTicked)}, []event.Effect{event.Applied},
 			Consent{State: StateInvalidated, Since: 10}},
-		{"pre-ticked after a grant without proof", []event.Event{granted(10, unproven), granted(20, preTicked)},
-			[]event.Effect{event.Applied, event.Applied}, Consent{State: StateInvalidated, Since: 20}},
+		{"pre-ticked after a grant without proof",
+			[]event.Event{granted(10, unproven), granted(20, preTicked)}, []event.Effect{
+				event.Applied, event.Applied,
+			}, Consent{State: StateInvalidated, Since: 20}},
 		{"pre-ticked after a proven grant", []event.Event{granted(10), granted(20, preTicked)},
 			[]event.Effect{event.Applied, event.Applied}, given(10)},
 		{"proven after pre-ticked", []event.Event{granted(10, preTicked), granted(20)},
 			[]event.Effect{event.Applied, event.Applied}, given(20)},
-		{"confirmed", []event.Event{granted(10), emailEvent(20, event.Confirmed), emailEvent(30, event.Confirmed)},
-			[]event.Effect{event.Applied, event.Applied, event.Unchanged}, given(10, confirmed(20))},
+		{"confirmed", []event.Event{
+			granted(10), emailEvent(20, event.Confirmed), emailEvent(30, event.Confirmed),
+		}, []event.Effect{event.Applied, event.Applied, event.Unchanged}, given(10, confirmed(20))},
 		{"confirmed at once", []event.Event{granted(10), emailEvent(10, event.Confirmed)},
 			[]event.Effect{event.Applied, event.Applied}, given(10, confirmed(10))},
-		{"the confirmation arrives first", []event.Event{emailEvent(20, event.Confirmed), granted(10)},
+		{"the confirmation arrives first",
+			[]event.Event{emailEvent(20, event.Confirmed), granted(10)},
 			[]event.Effect{event.Unchanged, event.Applied}, given(10, confirmed(20))},
 		{"confirmed before the grant", []event.Event{emailEvent(5, event.Confirmed), granted(10)},
 			[]event.Effect{event.Unchanged, event.Applied}, given(10)},
 		{"a withdrawal between", []event.Event{granted(10), emailEvent(15, event.Withdrawn),
-			emailEvent(20, event.Confirmed)}, []event.Effect{event.Applied, event.Applied, event.Superseded},
+			emailEvent(20, event.Confirmed)},
+			[]event.Effect{event.Applied, event.Applied, event.Superseded},
 			Consent{State: StateWithdrawn, Since: 15}},
 		{"a withdrawal before grant and confirmation of another",
-			[]event.Event{granted(10), emailEvent(12, event.Confirmed), emailEvent(15, event.Withdrawn), granted(20)},
+			[]event.Event{
+				granted(10), emailEvent(12, event.Confirmed), emailEvent(15, event.Withdrawn),
+				granted(20),
+			},
 			[]event.Effect{event.Applied, event.Applied, event.Applied, event.Applied}, given(20)},
 		{"evidence for the last", []event.Event{granted(10, unproven), evidence(20, 0, proof)},
 			[]event.Effect{event.Applied, event.Applied}, given(10)},
@@ -92,10 +115,13 @@ func TestConsentAfterEvents(t *testing.T) {
 			[]event.Effect{event.Applied, event.Unchanged}, given(10)},
 		{"evidence for another grant", []event.Event{granted(10, unproven), evidence(20, 9, proof)},
 			[]event.Effect{event.Applied, event.Superseded}, given(10, bare)},
-		{"evidence for nothing", []event.Event{evidence(20, 9, proof)}, []event.Effect{event.Unchanged}, Consent{}},
-		{"evidence after a withdrawal", []event.Event{granted(5, unproven), emailEvent(10, event.Withdrawn),
-			evidence(20, 5, proof)},
-			[]event.Effect{event.Applied, event.Applied, event.Superseded}, Consent{State: StateWithdrawn, Since: 10}},
+		{"evidence for nothing", []event.Event{evidence(20, 9, proof)},
+			[]event.Effect{event.Unchanged}, Consent{}},
+		{"evidence after a withdrawal",
+			[]event.Event{granted(5, unproven), emailEvent(10, event.Withdrawn),
+				evidence(20, 5, proof)},
+			[]event.Effect{event.Applied, event.Applied, event.Superseded},
+			Consent{State: StateWithdrawn, Since: 10}},
 		{"used", []event.Event{granted(10), emailEvent(40, event.Used), emailEvent(30, event.Used)},
 			[]event.Effect{event.Applied, event.Applied, event.Superseded},
 			given(10, func(c *Consent) { c.LastUsedAt = 40 })},
@@ -106,26 +132,31 @@ func TestConsentAfterEvents(t *testing.T) {
 		{"a stronger one at the same time", []event.Event{granted(10, unproven), granted(10)},
 			[]event.Effect{event.Applied, event.Applied}, given(10)},
 		{"one until March at the same time", []event.Event{granted(10), granted(10, until(90))},
-			[]event.Effect{event.Applied, event.Applied}, given(10, func(c *Consent) { c.ExpiresAt = 90 })},
+			[]event.Effect{event.Applied, event.Applied},
+			given(10, func(c *Consent) { c.ExpiresAt = 90 })},
 		{"one until March at the same time, written first",
-			[]event.Event{granted(10, until(90)), granted(10, anotherForm, explicit)}, []event.Effect{event.Applied, event.Applied},
+			[]event.Event{granted(10, until(90)), granted(10, anotherForm, explicit)},
+			[]event.Effect{event.Applied, event.Applied},
 			given(10, func(c *Consent) { c.ExpiresAt, c.Explicit = 90, true })},
 		{"one until later at the same time", []event.Event{granted(10, until(50)),
 			granted(10, until(90))}, []event.Effect{event.Applied, event.Unchanged},
 			given(10, func(c *Consent) { c.ExpiresAt = 50 })},
 		{"one until earlier at the same time",
-			[]event.Event{granted(10, until(90)), granted(10, until(50))}, []event.Effect{event.Applied, event.Applied},
+			[]event.Event{granted(10, until(90)), granted(10, until(50))},
+			[]event.Effect{event.Applied, event.Applied},
 			given(10, func(c *Consent) { c.ExpiresAt = 50 })},
 		{"erased", []event.Event{granted(10), globalEvent(20, event.Erased)},
 			[]event.Effect{event.Applied, event.Applied}, Consent{}},
-		{"a grant from before the erasure", []event.Event{globalEvent(20, event.Erased), granted(10)},
+		{"a grant from before the erasure",
+			[]event.Event{globalEvent(20, event.Erased), granted(10)},
 			[]event.Effect{event.Applied, event.Superseded}, Consent{}},
 		{"a withdrawal from before the erasure",
-			[]event.Event{globalEvent(20, event.Erased), emailEvent(10, event.Withdrawn)}, []event.Effect{event.Applied, event.Applied},
+			[]event.Event{globalEvent(20, event.Erased), emailEvent(10, event.Withdrawn)},
+			[]event.Effect{event.Applied, event.Applied},
 			Consent{State: StateWithdrawn, Since: 10}},
 		{"an erasure that comes late", []event.Event{granted(10), granted(30, unproven),
-			globalEvent(20, event.Erased)}, []event.Effect{event.Applied, event.Applied, event.Applied},
-			given(30, bare)},
+			globalEvent(20, event.Erased)},
+			[]event.Effect{event.Applied, event.Applied, event.Applied}, given(30, bare)},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -149,8 +180,14 @@ func TestConsentAfterEvents(t *testing.T) {
 
 func TestMarks(t *testing.T) {
 	c := foldContext(t)
-	marketing := func(e event.Event) event.Event { e.Objection = event.ObjectionMarketing; return e }
-	processing := func(e event.Event) event.Event { e.Objection = event.ObjectionProcessing; return e }
+	marketing := func(e event.Event) event.Event {
+		e.Objection = event.ObjectionMarketing
+		return e
+	}
+	processing := func(e event.Event) event.Event {
+		e.Objection = event.ObjectionProcessing
+		return e
+	}
 	p := boundPermission(c.Names, email)
 	tests := []struct {
 		name   string
@@ -163,12 +200,15 @@ func TestMarks(t *testing.T) {
 			map[MarkKind]consent.Time{MarkObjectedMarketing: 10}},
 		{"to processing", []event.Event{processing(emailEvent(10, event.Objected))},
 			map[MarkKind]consent.Time{MarkObjectedProcessing: 10}},
-		{"lifted", []event.Event{globalEvent(10, event.Objected), processing(globalEvent(20, event.ObjectionLifted))},
+		{"lifted", []event.Event{
+			globalEvent(10, event.Objected), processing(globalEvent(20, event.ObjectionLifted)),
+		},
 			map[MarkKind]consent.Time{MarkObjectedMarketing: 10, MarkObjectedProcessing: 10,
 				MarkLiftedProcessing: 20}},
 		{"the latest of all that cover", []event.Event{globalEvent(10, event.Withdrawn),
 			withScope(globalEvent(30, event.Withdrawn), event.Scope{Channels: []string{"email"}}),
-			withScope(globalEvent(20, event.Withdrawn), event.Scope{Purposes: []string{"newsletter"}})},
+			withScope(globalEvent(20, event.Withdrawn),
+				event.Scope{Purposes: []string{"newsletter"}})},
 			map[MarkKind]consent.Time{MarkWithdrawn: 30}},
 		{"a scope is a union", []event.Event{withScope(globalEvent(10, event.Withdrawn),
 			event.Scope{Permissions: []string{phone}, Channels: []string{"email"}})},
@@ -176,7 +216,8 @@ func TestMarks(t *testing.T) {
 		{"bounces", []event.Event{withScope(globalEvent(10, event.Undeliverable),
 			event.Scope{Channels: []string{"email"}}), globalEvent(20, event.Deliverable)},
 			map[MarkKind]consent.Time{MarkUndeliverable: 10, MarkDeliverable: 20}},
-		{"grounds", []event.Event{emailEvent(10, event.GroundsRecorded)}, map[MarkKind]consent.Time{MarkGrounds: 10}},
+		{"grounds", []event.Event{emailEvent(10, event.GroundsRecorded)},
+			map[MarkKind]consent.Time{MarkGrounds: 10}},
 		{"erasure keeps a no and what lifted it",
 			[]event.Event{globalEvent(10, event.Objected), globalEvent(12, event.ObjectionLifted),
 				emailEvent(15, event.GroundsRecorded), emailEvent(16, event.Undeliverable),
@@ -204,11 +245,14 @@ func TestSubjectWideEvents(t *testing.T) {
 		want   times
 	}{
 		{"suppressed", []event.Event{globalEvent(10, event.Suppressed)}, times{suppressed: 10}},
-		{"taken off the list", []event.Event{globalEvent(10, event.Suppressed), globalEvent(20, event.Unsuppressed)},
+		{"taken off the list",
+			[]event.Event{globalEvent(10, event.Suppressed), globalEvent(20, event.Unsuppressed)},
 			times{}},
-		{"at the same time", []event.Event{globalEvent(10, event.Suppressed), globalEvent(10, event.Unsuppressed)},
+		{"at the same time",
+			[]event.Event{globalEvent(10, event.Suppressed), globalEvent(10, event.Unsuppressed)},
 			times{suppressed: 10}},
-		{"taken off before", []event.Event{globalEvent(20, event.Suppressed), globalEvent(10, event.Unsuppressed)},
+		{"taken off before",
+			[]event.Event{globalEvent(20, event.Suppressed), globalEvent(10, event.Unsuppressed)},
 			times{suppressed: 20}},
 		{"an erasure suppresses", []event.Event{globalEvent(10, event.Erased)},
 			times{erased: 10, suppressed: 10}},
@@ -217,15 +261,19 @@ func TestSubjectWideEvents(t *testing.T) {
 		{"taken off at the same time as the erasure",
 			[]event.Event{globalEvent(10, event.Erased), globalEvent(10, event.Unsuppressed)},
 			times{erased: 10, suppressed: 10}},
-		{"taken off after it", []event.Event{globalEvent(10, event.Erased), globalEvent(15, event.Unsuppressed)},
+		{"taken off after it",
+			[]event.Event{globalEvent(10, event.Erased), globalEvent(15, event.Unsuppressed)},
 			times{erased: 10}},
-		{"suppressed after it", []event.Event{globalEvent(10, event.Erased), globalEvent(15, event.Suppressed)},
+		{"suppressed after it",
+			[]event.Event{globalEvent(10, event.Erased), globalEvent(15, event.Suppressed)},
 			times{erased: 10, suppressed: 15}},
 		{"restricted", []event.Event{globalEvent(10, event.Restricted)}, times{restricted: 10}},
-		{"unrestricted", []event.Event{globalEvent(10, event.Restricted), globalEvent(20, event.Unrestricted)},
+		{"unrestricted",
+			[]event.Event{globalEvent(10, event.Restricted), globalEvent(20, event.Unrestricted)},
 			times{}},
 		{"a restriction outlives the erasure",
-			[]event.Event{globalEvent(10, event.Restricted), globalEvent(20, event.Erased)}, times{20, 20, 10}},
+			[]event.Event{globalEvent(10, event.Restricted), globalEvent(20, event.Erased)},
+			times{20, 20, 10}},
 		{"one that was lifted doesn't come back",
 			[]event.Event{globalEvent(10, event.Restricted), globalEvent(12, event.Unrestricted),
 				globalEvent(20, event.Erased)}, times{20, 20, 0}},
@@ -283,7 +331,8 @@ func TestFullRecord(t *testing.T) {
 	}
 	ownTerms := withScope(granted(10_000, startingAt(10_000), until(20_000)),
 		event.Scope{Permissions: []string{phone}})
-	if next, effect := Fold(r, ownTerms, c); effect != event.Superseded || !next.EqualForDecisions(r) {
+	if next, effect := Fold(r, ownTerms, c); effect != event.Superseded ||
+		!next.EqualForDecisions(r) {
 		t.Errorf("Fold(grant whose terms don't fit) = effect %d, %d words, want Superseded and an "+
 			"unchanged record", effect, len(next))
 	}
@@ -316,7 +365,8 @@ func TestFullRecord(t *testing.T) {
 	}
 	r, effect = Fold(r, withScope(emailEvent(10_001, event.Withdrawn),
 		event.Scope{Permissions: []string{phone}}), c)
-	if effect != event.Applied || r.Consent(boundPermission(c.Names, phone)).State != StateWithdrawn {
+	if effect != event.Applied ||
+		r.Consent(boundPermission(c.Names, phone)).State != StateWithdrawn {
 		t.Errorf("Fold(full record, withdrawal) effect = %d, want Applied and StateWithdrawn",
 			effect)
 	}
@@ -329,7 +379,9 @@ func TestFoldUninternedNames(t *testing.T) {
 	c := foldContext(t)
 	r := FoldHistory([]event.Event{granted(10)}, c)
 	unnumbered := event.Scope{Permissions: []string{"unheard/of"}}
-	for _, kind := range []event.Kind{event.Granted, event.Used, event.ObjectionLifted, event.GroundsRecorded} {
+	for _, kind := range []event.Kind{
+		event.Granted, event.Used, event.ObjectionLifted, event.GroundsRecorded,
+	} {
 		_, effect := Fold(r, withScope(emailEvent(20, kind), unnumbered), c)
 		if effect != event.Superseded {
 			t.Errorf("Fold(%v for a name without an ID) effect = %d, want Superseded", kind, effect)
@@ -346,13 +398,15 @@ func TestFoldAllocatesOnlyTheRecord(t *testing.T) {
 	c := foldContext(t)
 	r := FoldHistory([]event.Event{
 		granted(10), granted(12, unprovenUnder(2)), granted(14, unprovenUnder(1)),
-		withScope(granted(10), event.Scope{Permissions: foldPermissions[1:]}), globalEvent(20, event.Objected),
+		withScope(granted(10), event.Scope{Permissions: foldPermissions[1:]}),
+		globalEvent(20, event.Objected),
 	}, c)
 	for _, e := range []event.Event{
 		granted(30, until(90)), granted(30, unprovenUnder(0), until(90), startingAt(40)),
 		emailEvent(30, event.Confirmed), evidence(30, 0, proof), emailEvent(30, event.Used),
-		emailEvent(30, event.Requested), globalEvent(30, event.Withdrawn), globalEvent(30, event.Objected),
-		globalEvent(30, event.Erased), globalEvent(30, event.Suppressed), globalEvent(30, event.Unsuppressed),
+		emailEvent(30, event.Requested), globalEvent(30, event.Withdrawn),
+		globalEvent(30, event.Objected), globalEvent(30, event.Erased),
+		globalEvent(30, event.Suppressed), globalEvent(30, event.Unsuppressed),
 		{Kind: event.AttributesSet, OccurredAt: 30, Attributes: event.Attributes{
 			Relationship: event.RelationshipCustomer}},
 	} {
@@ -364,7 +418,9 @@ func TestFoldAllocatesOnlyTheRecord(t *testing.T) {
 
 func BenchmarkFold(b *testing.B) {
 	c := foldContext(b)
-	r := FoldHistory([]event.Event{withScope(granted(10), event.Scope{Permissions: foldPermissions})}, c)
+	r := FoldHistory([]event.Event{
+		withScope(granted(10), event.Scope{Permissions: foldPermissions}),
+	}, c)
 	e := emailEvent(20, event.Used)
 	b.ReportAllocs()
 	for b.Loop() {
@@ -397,18 +453,23 @@ func checkUndated(t *testing.T, undated func(*event.Event)) {
 		want    consent.Reason
 	}{
 		{"nothing else is known", nil, consent.ReasonConsent},
-		{"withdrawn before", []event.Event{eventOn(event.Withdrawn, 2, name)}, consent.ReasonWithdrawn},
-		{"withdrawn after", []event.Event{eventOn(event.Withdrawn, 12, name)}, consent.ReasonWithdrawn},
+		{"withdrawn before", []event.Event{eventOn(event.Withdrawn, 2, name)},
+			consent.ReasonWithdrawn},
+		{"withdrawn after", []event.Event{eventOn(event.Withdrawn, 12, name)},
+			consent.ReasonWithdrawn},
 		{"refused before", []event.Event{eventOn(event.Refused, 2)}, consent.ReasonRefused},
-		{"void before", []event.Event{eventOn(event.Invalidated, 2, name)}, consent.ReasonInvalidated},
+		{"void before", []event.Event{eventOn(event.Invalidated, 2, name)},
+			consent.ReasonInvalidated},
 		{"objected before", []event.Event{objectionOn(2, event.ObjectionMarketing, name)},
 			consent.ReasonObjectedMarketing},
-		{"objected before, and lifted", []event.Event{objectionOn(2, event.ObjectionMarketing, name),
-			liftOn(3)}, consent.ReasonConsent},
+		{"objected before, and lifted",
+			[]event.Event{objectionOn(2, event.ObjectionMarketing, name),
+				liftOn(3)}, consent.ReasonConsent},
 		{"suppressed before", []event.Event{suppressed}, consent.ReasonSuppressed},
 		{"erased before", []event.Event{erased}, consent.ReasonErased},
 		{"withdrawn before, and a consent with its own time",
-			[]event.Event{eventOn(event.Withdrawn, 2, name), grantOn(5, name)}, consent.ReasonConsent},
+			[]event.Event{eventOn(event.Withdrawn, 2, name), grantOn(5, name)},
+			consent.ReasonConsent},
 	}
 	w := newFixture(t, "purposes: {newsletter: {direct_marketing: true, bases: [consent], "+
 		"channels: {email: {}}}}")
@@ -463,7 +524,9 @@ func TestUndatedFacts(t *testing.T) {
 		"channels: {email: {}}}}")
 	l := testLedger{c: w.c}
 	month := func(n int, a event.Attributes) {
-		l.write(event.Event{Kind: event.AttributesSet, OccurredAt: onDay(30 * n), Undated: true, Attributes: a})
+		l.write(event.Event{
+			Kind: event.AttributesSet, OccurredAt: onDay(30 * n), Undated: true, Attributes: a,
+		})
 	}
 	month(1, event.Attributes{AddressFromSale: &yes, GuardianAuthorised: &yes, Business: &no})
 	month(2, event.Attributes{AddressFromSale: &yes, GuardianAuthorised: &yes, Business: &yes})
@@ -482,7 +545,8 @@ func TestUndatedFacts(t *testing.T) {
 		Attributes: event.Attributes{GuardianAuthorised: &no}})
 	month(4, event.Attributes{GuardianAuthorised: &yes})
 	l.write(event.Event{Kind: event.AttributesSet, OccurredAt: onDay(101),
-		Scope: event.Scope{Permissions: []string{name}}, Attributes: event.Attributes{GuardianAuthorised: &no}})
+		Scope:      event.Scope{Permissions: []string{name}},
+		Attributes: event.Attributes{GuardianAuthorised: &no}})
 	l.write(event.Event{Kind: event.AttributesSet, OccurredAt: onDay(102),
 		Scope: event.Scope{Permissions: []string{name}}, Undated: true,
 		Attributes: event.Attributes{GuardianAuthorised: &yes}})

@@ -166,7 +166,9 @@ func isLateForReassignment(e *event.Event, r Record) bool {
 //
 // Keeping the unlink would be simpler, but could remove opt-outs: the restore may also lose the
 // events that prevented a full reassignment.
-func LostReassignments(history []event.Event, own Record, survivors []Survivor) (placeholders []Survivor) {
+func LostReassignments(
+	history []event.Event, own Record, survivors []Survivor,
+) (placeholders []Survivor) {
 	if own.allInvalidatedAt() == 0 {
 		return nil
 	}
@@ -195,7 +197,9 @@ func LostReassignments(history []event.Event, own Record, survivors []Survivor) 
 
 // lastReassignmentBy returns the latest time at which the given unlink event, paired with an
 // invalidation, fully or partially reassigned the id, or zero.
-func lastReassignmentBy(history []event.Event, retractedBy []int, unlink *event.Event, own Record) (at consent.Time) {
+func lastReassignmentBy(
+	history []event.Event, retractedBy []int, unlink *event.Event, own Record,
+) (at consent.Time) {
 	// Check the recorded reassignment first. A legacy unlink (without Event.Timed) may have
 	// reassigned the id long after the invalidation, which the loop below would miss.
 	if unlink.OccurredAt == own.ReassignedAt() {
@@ -255,7 +259,8 @@ func (f *foldState) isFullReassignment(unlinkedAt consent.Time) bool {
 	default:
 		// A consent between the invalidation and the unlink prevents a full reassignment, even if
 		// it has since been removed, for example by a restore.
-		return f.c.ErasedSubmissions == nil || !slices.ContainsFunc(f.c.ErasedSubmissions(), isInBetween)
+		return f.c.ErasedSubmissions == nil ||
+			!slices.ContainsFunc(f.c.ErasedSubmissions(), isInBetween)
 	}
 }
 
@@ -286,8 +291,8 @@ func (c *FoldContext) sharedUntil(unlinkedAt consent.Time) consent.Time {
 	return c.sharedTimeOr(unlinkedAt, unlinkKey(unlinkedAt))
 }
 
-// MayBeReassigned reports whether the id may have been reassigned: all its consents were invalidated
-// at some time.
+// MayBeReassigned reports whether the id may have been reassigned: all its consents were
+// invalidated at some time.
 func (r Record) MayBeReassigned() bool { return r.allInvalidatedAt() != 0 }
 
 // isUntimedFullReassignment is the legacy version of isFullReassignment, for unlinks that aren't
@@ -306,7 +311,8 @@ func (r Record) isUsedSinceInvalidation() bool {
 	invalidatedAt := r.allInvalidatedAt()
 	return r.grantCount() > 0 || slices.ContainsFunc(r.facts(), func(word uint64) bool {
 		kind, _, at := factOf(word)
-		return (kind.isSharedAcrossIDs() || kind == factLastUsed) && consent.Time(at) > invalidatedAt
+		return (kind.isSharedAcrossIDs() || kind == factLastUsed) &&
+			consent.Time(at) > invalidatedAt
 	})
 }
 
@@ -344,7 +350,8 @@ func (s *statements) reassignedAtOnce() (instants []consent.Time) {
 
 	for i := range s.events {
 		e := &s.events[i]
-		if invalidatesAll(e) && unlinkedAt[e.OccurredAt] && isEffective(s.events, s.retractedBy, i) {
+		if invalidatesAll(e) && unlinkedAt[e.OccurredAt] &&
+			isEffective(s.events, s.retractedBy, i) {
 			instants = append(instants, e.OccurredAt)
 		}
 	}

@@ -22,7 +22,9 @@ purposes:
 	objection := globalEvent(onDay(3), event.Objected)
 	objection.Scope.Purposes = []string{"tips"}
 
-	for _, delay := range []consent.Time{0, 1000, maxReassignmentDelay, 2 * maxReassignmentDelay, dayLength} {
+	for _, delay := range []consent.Time{
+		0, 1000, maxReassignmentDelay, 2 * maxReassignmentDelay, dayLength,
+	} {
 		history := []event.Event{
 			globalEvent(onDay(1), event.Linked), attributesOn(2, facts), objection,
 			globalEvent(onDay(4), event.Invalidated), globalEvent(onDay(4)+delay, event.Unlinked),

@@ -21,8 +21,9 @@ const genDay = consent.Time(24 * time.Hour / time.Millisecond)
 var (
 	genStart = consent.TimeOf(time.Date(2024, time.March, 1, 9, 0, 0, 0, time.UTC))
 	genKinds = map[string]event.ChannelKind{
-		"newsletter/email": event.KindEmail, "newsletter/phone": event.KindPhone, "newsletter/post": event.KindPost,
-		"ads/web": event.KindWeb, "ads/push": event.KindPush, "ads/email": event.KindEmail, "ads/post": event.KindPost,
+		"newsletter/email": event.KindEmail, "newsletter/phone": event.KindPhone,
+		"newsletter/post": event.KindPost, "ads/web": event.KindWeb, "ads/push": event.KindPush,
+		"ads/email": event.KindEmail, "ads/post": event.KindPost,
 		"crm": event.KindNone,
 	}
 	genPermissions = []string{"newsletter/email", "newsletter/phone", "newsletter/post", "ads/web",
@@ -30,8 +31,9 @@ var (
 	genPurposes = []string{"newsletter", "ads", "crm"}
 	genChannels = []string{"email", "phone", "post", "web", "push"}
 	genBases    = []consent.Basis{
-		consent.BasisConsent, consent.BasisExistingCustomer, consent.BasisLegitimateInterest, consent.BasisPresumedConsent,
-		consent.BasisContract, consent.BasisLegalObligation, consent.BasisVitalInterest, consent.BasisPublicTask,
+		consent.BasisConsent, consent.BasisExistingCustomer, consent.BasisLegitimateInterest,
+		consent.BasisPresumedConsent, consent.BasisContract, consent.BasisLegalObligation,
+		consent.BasisVitalInterest, consent.BasisPublicTask,
 	}
 )
 
@@ -165,7 +167,8 @@ func drawPermission(t *rapid.T) *policy.Permission {
 	p.NoticeAtCollect = !oneIn(t, 6, "no notice")
 	p.Assessment = oneInText(t, 2, "assessment")
 	p.Relationships = rapid.SampledFrom([]uint8{0, 0, 1 << event.RelationshipCustomer,
-		1<<event.RelationshipCustomer | 1<<event.RelationshipFormerCustomer, 1 << event.RelationshipNone}).
+		1<<event.RelationshipCustomer | 1<<event.RelationshipFormerCustomer,
+		1 << event.RelationshipNone}).
 		Draw(t, "relationships")
 	p.PresumedGrounds = oneInText(t, 2, "presumed")
 	p.Statute = oneInText(t, 2, "statute")
@@ -192,7 +195,9 @@ func drawMarketingLaw(t *rapid.T) map[[2]byte]policy.MarketingLine {
 			return set
 		}
 		if !oneIn(t, 4, "no line") {
-			law[country] = policy.MarketingLine{Consumers: bases("consumers"), Businesses: bases("businesses"), Source: "a law"}
+			law[country] = policy.MarketingLine{
+				Consumers: bases("consumers"), Businesses: bases("businesses"), Source: "a law",
+			}
 		}
 	}
 	return law
@@ -283,19 +288,24 @@ func grantTimes(history []event.Event) []consent.Time {
 }
 
 var genEventKinds = []event.Kind{
-	event.Granted, event.Granted, event.Granted, event.Granted, event.Granted, event.Confirmed, event.Confirmed, event.EvidenceAdded, event.EvidenceAdded,
-	event.AttributesSet, event.AttributesSet, event.Requested, event.Refused, event.Withdrawn, event.Objected, event.ObjectionLifted,
-	event.Invalidated, event.Used, event.Suppressed, event.Unsuppressed, event.Undeliverable, event.Deliverable, event.Restricted,
-	event.Unrestricted, event.GroundsRecorded, event.Erased,
+	event.Granted, event.Granted, event.Granted, event.Granted, event.Granted, event.Confirmed,
+	event.Confirmed, event.EvidenceAdded, event.EvidenceAdded, event.AttributesSet,
+	event.AttributesSet, event.Requested, event.Refused, event.Withdrawn, event.Objected,
+	event.ObjectionLifted, event.Invalidated, event.Used, event.Suppressed, event.Unsuppressed,
+	event.Undeliverable, event.Deliverable, event.Restricted, event.Unrestricted,
+	event.GroundsRecorded, event.Erased,
 }
 
 var genGrantKinds = []event.Kind{
-	event.Granted, event.Granted, event.Granted, event.Granted, event.Granted, event.Granted, event.Granted, event.Confirmed, event.EvidenceAdded,
-	event.EvidenceAdded, event.AttributesSet, event.Objected, event.Withdrawn,
+	event.Granted, event.Granted, event.Granted, event.Granted, event.Granted, event.Granted,
+	event.Granted, event.Confirmed, event.EvidenceAdded, event.EvidenceAdded, event.AttributesSet,
+	event.Objected, event.Withdrawn,
 }
 
 // drawScenarioEvent draws an event. Events that make an ALLOW likely are more frequent.
-func drawScenarioEvent(t *rapid.T, p *policy.Permission, kinds []event.Kind, at consent.Time) event.Event {
+func drawScenarioEvent(
+	t *rapid.T, p *policy.Permission, kinds []event.Kind, at consent.Time,
+) event.Event {
 	e := event.Event{Kind: rapid.SampledFrom(kinds).Draw(t, "kind"), OccurredAt: at}
 	switch e.Kind {
 	case event.Granted, event.Requested, event.Confirmed, event.EvidenceAdded, event.Used:
@@ -303,7 +313,8 @@ func drawScenarioEvent(t *rapid.T, p *policy.Permission, kinds []event.Kind, at 
 		if oneIn(t, 6, "another permission") {
 			e.Scope.Permissions = drawNames(t, 1, genPermissions)
 		}
-	case event.Suppressed, event.Unsuppressed, event.Restricted, event.Unrestricted, event.AttributesSet, event.Erased:
+	case event.Suppressed, event.Unsuppressed, event.Restricted, event.Unrestricted,
+		event.AttributesSet, event.Erased:
 	default:
 		e.Scope = drawScope(t, p)
 	}
@@ -319,7 +330,9 @@ func drawScenarioEvent(t *rapid.T, p *policy.Permission, kinds []event.Kind, at 
 		}
 		// The reference implementation doesn't model confirmations of other permissions.
 		if e.Kind == event.Confirmed && slices.Equal(e.Scope.Permissions, []string{p.Name}) {
-			e.Evidence.Method = rapid.SampledFrom([]event.Method{event.MethodWebForm, event.MethodEmail}).Draw(t, "method")
+			e.Evidence.Method = rapid.SampledFrom([]event.Method{
+				event.MethodWebForm, event.MethodEmail,
+			}).Draw(t, "method")
 		}
 	case event.EvidenceAdded:
 		// Validate rejects added evidence with MethodPreTicked.
@@ -327,7 +340,8 @@ func drawScenarioEvent(t *rapid.T, p *policy.Permission, kinds []event.Kind, at 
 			e.Evidence.Method = event.MethodPaper
 		}
 		if oneIn(t, 3, "names its grant") {
-			e.GrantAt = genStart + consent.Time(rapid.Int64Range(0, 25).Draw(t, "grant of day"))*genDay
+			e.GrantAt = genStart +
+				consent.Time(rapid.Int64Range(0, 25).Draw(t, "grant of day"))*genDay
 		}
 	case event.Objected, event.ObjectionLifted:
 		e.Objection = event.ObjectionKind(rapid.IntRange(0, 3).Draw(t, "objection"))
@@ -360,7 +374,9 @@ func drawScope(t *rapid.T, p *policy.Permission) event.Scope {
 		return event.Scope{Permissions: drawNames(t, 0, genPermissions),
 			Channels: drawNames(t, 1, genChannels)}
 	case 4:
-		return event.Scope{Purposes: drawNames(t, 0, genPurposes), Channels: drawNames(t, 0, genChannels)}
+		return event.Scope{
+			Purposes: drawNames(t, 0, genPurposes), Channels: drawNames(t, 0, genChannels),
+		}
 	default:
 		return event.Scope{}
 	}
@@ -417,18 +433,23 @@ func drawLikelyAttributes(t *rapid.T) event.Attributes {
 	a := event.Attributes{
 		GuardianAuthorised: likely("guardian"), AddressFromSale: likely("sale"),
 		OptOutNoticeGiven: likely("opt-out"), ContractActive: likely("contract"),
-		Business: likely("business"), Relationship: rapid.SampledFrom([]event.Relationship{0, 1, 2, 2, 2,
+		Business: likely("business"),
+		Relationship: rapid.SampledFrom([]event.Relationship{0, 1, 2, 2, 2,
 			3}).Draw(t, "relationship"),
 		Country: rapid.Ptr(rapid.SampledFrom([]string{"AT", "DE", ""}), true).
 			Draw(t, "country"),
 	}
 	if rapid.Bool().Draw(t, "birth date set") {
-		birth := rapid.SampledFrom([]event.Date{{}, dateOf(1980, 1, 1), dateOf(2006, 3, 11), dateOf(2008, 2, 29),
-			dateOf(2008, 3, 10), dateOf(2010, 3, 10)}).Draw(t, "birth date")
+		birth := rapid.SampledFrom([]event.Date{
+			{}, dateOf(1980, 1, 1), dateOf(2006, 3, 11), dateOf(2008, 2, 29), dateOf(2008, 3, 10),
+			dateOf(2010, 3, 10),
+		}).Draw(t, "birth date")
 		a.BirthDate = &birth
 	}
 	if oneIn(t, 4, "last sale") {
-		sale := rapid.SampledFrom([]event.Date{{}, dateOf(2024, 2, 20), dateOf(2024, 3, 5), dateOf(2024, 3, 18)}).
+		sale := rapid.SampledFrom([]event.Date{
+			{}, dateOf(2024, 2, 20), dateOf(2024, 3, 5), dateOf(2024, 3, 18),
+		}).
 			Draw(t, "last sale")
 		a.LastSale = &sale
 	}

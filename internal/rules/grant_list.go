@@ -282,7 +282,9 @@ func (f *foldState) dropGrants(reason dropReason, drops func(limitedGrant) bool)
 }
 
 // dropGrantsOf is like dropGrants, but for a single permission.
-func (f *foldState) dropGrantsOf(id event.NameID, reason dropReason, drops func(limitedGrant) bool) {
+func (f *foldState) dropGrantsOf(
+	id event.NameID, reason dropReason, drops func(limitedGrant) bool,
+) {
 	var space grantBuffer
 	list := f.record.limitedGrants(space[:0], id)
 	kept := list[:0]

@@ -18,7 +18,9 @@ func TestLearnedLater(t *testing.T) {
 		}
 	}
 	born := event.Attributes{BirthDate: new(dateOf(2014, 5, 3)), ContractActive: new(true)}
-	yes, no := event.Attributes{GuardianAuthorised: new(true)}, event.Attributes{GuardianAuthorised: new(false)}
+	yes, no := event.Attributes{GuardianAuthorised: new(true)}, event.Attributes{
+		GuardianAuthorised: new(false),
+	}
 	in := func(country string) event.Attributes { return event.Attributes{Country: &country} }
 	mistake := fact(1, born)
 	for _, tt := range []struct {
@@ -26,10 +28,13 @@ func TestLearnedLater(t *testing.T) {
 		history []event.Event
 		want    string
 	}{
-		{"a birth date, without other facts", []event.Event{fact(0, born), fact(1, born)}, "1 born"},
-		{"a cleared birth date", []event.Event{fact(1, event.Attributes{BirthDate: &event.Date{}})}, ""},
+		{"a birth date, without other facts",
+			[]event.Event{fact(0, born), fact(1, born)}, "1 born"},
+		{"a cleared birth date",
+			[]event.Event{fact(1, event.Attributes{BirthDate: &event.Date{}})}, ""},
 		{"a retracted birth date", []event.Event{mistake, {
-			Kind: event.Retracted, OccurredAt: then + 2, Retraction: event.Retraction{Of: mistake.ID()},
+			Kind: event.Retracted, OccurredAt: then + 2,
+			Retraction: event.Retraction{Of: mistake.ID()},
 		}}, ""},
 		{"the first country", []event.Event{fact(1, in("AT")), fact(2, in("DE"))}, "0 AT"},
 		{"a move", []event.Event{fact(-1, in("AT")), fact(1, in("DE"))}, ""},
@@ -37,7 +42,8 @@ func TestLearnedLater(t *testing.T) {
 		{"an authorisation", []event.Event{fact(1, yes)}, ""},
 		{"a change of mind", []event.Event{fact(-1, yes), fact(1, no, "a")}, ""},
 		{"a change of mind about all", []event.Event{fact(-1, yes, "a"), fact(1, no)}, ""},
-		{"a refusal of something else", []event.Event{fact(-1, yes, "a"), fact(1, no, "b")}, "1 refused"},
+		{"a refusal of something else", []event.Event{fact(-1, yes, "a"), fact(1, no, "b")},
+			"1 refused"},
 	} {
 		var got []string
 		for i, e := range LearnedLater(tt.history, then) {

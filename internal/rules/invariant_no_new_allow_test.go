@@ -156,7 +156,9 @@ var openings = map[string]func(*rapid.T, scenario, *openPerson) any{
 		}
 		first := e
 		if proofFlags(&e.Evidence) == grantProof { // another system sends different evidence
-			e.Evidence.Method = rapid.SampledFrom([]event.Method{event.MethodWebForm, event.MethodApp, event.MethodPaper}).
+			e.Evidence.Method = rapid.SampledFrom([]event.Method{
+				event.MethodWebForm, event.MethodApp, event.MethodPaper,
+			}).
 				Draw(t, "method")
 			e.Evidence.Source = rapid.SampledFrom([]string{"shop", "crm"}).Draw(t, "source")
 			e.Evidence.NoticeVersion = rapid.Uint32Range(0, 6).Draw(t, "notice again")
@@ -184,7 +186,10 @@ var openings = map[string]func(*rapid.T, scenario, *openPerson) any{
 			return nil // the first recorded country also applies to earlier consents
 		}
 		country := rapid.SampledFrom([]string{"AT", "DE", "FR", ""}).Draw(t, "to")
-		e := event.Event{Kind: event.AttributesSet, OccurredAt: o.now, Attributes: event.Attributes{Country: &country}}
+		e := event.Event{
+			Kind: event.AttributesSet, OccurredAt: o.now,
+			Attributes: event.Attributes{Country: &country},
+		}
 		l.write(e)
 		return e
 	},
@@ -196,10 +201,12 @@ var openings = map[string]func(*rapid.T, scenario, *openPerson) any{
 		return e
 	},
 	"erase": func(t *rapid.T, s scenario, o *openPerson) any {
-		e, under := event.Event{Kind: event.Erased, OccurredAt: o.now}, rapid.IntRange(0, 2).Draw(t, "under")
+		e, under := event.Event{Kind: event.Erased, OccurredAt: o.now}, rapid.IntRange(0, 2).
+			Draw(t, "under")
 		born := o.ids[under].record.BirthDate()
 		for _, other := range o.ids {
-			if date := other.record.BirthDate(); date != born && date != (event.Date{}) && born != (event.Date{}) {
+			if date := other.record.BirthDate(); date != born && date != (event.Date{}) &&
+				born != (event.Date{}) {
 				return nil // the other id's birth date would apply after the erasure
 			}
 		}

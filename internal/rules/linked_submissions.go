@@ -317,7 +317,8 @@ func groupByReference(events []*event.Event) (grouped map[string][]*event.Event)
 
 // isKnown reports whether any current or removed event of the other id shares c's reference.
 func (m *submissionMatcher) isKnown(c consentEvent) bool {
-	return c.Evidence.Reference != "" && (len(m.eventsOf(c)) > 0 || m.other.StoredTime(LookupKeyOf(c)) != 0)
+	return c.Evidence.Reference != "" &&
+		(len(m.eventsOf(c)) > 0 || m.other.StoredTime(LookupKeyOf(c)) != 0)
 }
 
 // originalOf finds the earliest consent under the other id of which g is a replay. It is like
@@ -352,8 +353,12 @@ func (m *submissionMatcher) isUndatedHere(c consentEvent, at consent.Time) bool 
 
 // wasUndated reports whether the submission was imported without a date at or before the given
 // time. events are the history's events with the submission's reference.
-func wasUndated(c consentEvent, at consent.Time, events []*event.Event, history LinkedHistory) bool {
-	isFromList := func(e *event.Event) bool { return UndatedSubmissionHash(e) != 0 && e.OccurredAt <= at }
+func wasUndated(
+	c consentEvent, at consent.Time, events []*event.Event, history LinkedHistory,
+) bool {
+	isFromList := func(e *event.Event) bool {
+		return UndatedSubmissionHash(e) != 0 && e.OccurredAt <= at
+	}
 	if slices.ContainsFunc(events, isFromList) {
 		return true
 	}
@@ -405,7 +410,8 @@ func (m *submissionMatcher) producedGrant(c consentEvent, theirs grant) bool {
 	isSubmitted := func(e *event.Event) bool {
 		return e.OccurredAt == theirs.at && submits(e, c.FirstPermission())
 	}
-	return slices.ContainsFunc(m.eventsOf(c), isSubmitted) || m.other.StoredTime(LookupKeyOf(c)) == theirs.at
+	return slices.ContainsFunc(m.eventsOf(c), isSubmitted) ||
+		m.other.StoredTime(LookupKeyOf(c)) == theirs.at
 }
 
 // isUnidentified reports whether a grant's consent came with neither a time nor a reference.

@@ -22,13 +22,13 @@ func ReasonSentences(r consent.Reason) Sentences {
 	return ruleSentences[explainingRule(r)].says
 }
 
-// ReasonSource returns the legal source of a reason, as listed in docs/decisions.md. If several rules
-// share the reason, it uses the one that defines its sentences.
+// ReasonSource returns the legal source of a reason, as listed in docs/decisions.md. If several
+// rules share the reason, it uses the one that defines its sentences.
 func ReasonSource(r consent.Reason) string { return decisions.rules[explainingRule(r)].source }
 
-// ReasonEvents returns the event kinds that the reason's sentences refer to, most relevant first. Other
-// events may have contributed to the decision by ruling out another basis. The result is empty if
-// the reason depends on attributes or on the policy.
+// ReasonEvents returns the event kinds that the reason's sentences refer to, most relevant first.
+// Other events may have contributed to the decision by ruling out another basis. The result is
+// empty if the reason depends on attributes or on the policy.
 func ReasonEvents(r consent.Reason) []event.Kind { return ruleSentences[explainingRule(r)].about }
 
 // explainingRule returns the rule that defines the reason's sentences, or ruleNone.

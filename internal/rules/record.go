@@ -265,7 +265,9 @@ func (r Record) currentAttributes() event.Attributes {
 	soldAt := consent.Time(r.fact(factLastSale, 0))
 	if soldAt > event.MinTime && !r.LacksSaleDay() {
 		day := soldAt.Std()
-		current.LastSale = &event.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
+		current.LastSale = &event.Date{
+			Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day()),
+		}
 	}
 	return current
 }

@@ -128,7 +128,8 @@ func (r Record) sharedDenials(denials []uint64, t *policy.Tenant) []uint64 {
 		switch kind, id, at := factOf(word); {
 		case !kind.isSharedAcrossIDs():
 			// The fact isn't a blocking event, or applies only to this id, like a bounce.
-		case factEvents[kind] == event.Objected && r.isLiftedWholly(MarkKind(kind), id, consent.Time(at), t):
+		case factEvents[kind] == event.Objected &&
+			r.isLiftedWholly(MarkKind(kind), id, consent.Time(at), t):
 			// The objection was fully lifted. Lifted withdrawals and refusals are still shared,
 			// because the consents that they canceled stay canceled.
 		case kind == factErased:
@@ -155,13 +156,15 @@ func (r Record) sharedDenials(denials []uint64, t *policy.Tenant) []uint64 {
 }
 
 // isLiftedWholly reports whether a later revocation covers the objection's entire scope.
-func (r Record) isLiftedWholly(objection MarkKind, id event.NameID, at consent.Time, t *policy.Tenant) bool {
+func (r Record) isLiftedWholly(
+	objection MarkKind, id event.NameID, at consent.Time, t *policy.Tenant,
+) bool {
 	purpose, channel := tenantParts(t, id)
 	return r.mark(liftedBy[objection][0], id, purpose, channel) > at
 }
 
-// tenantParts returns the NameIDs of a permission's purpose and channel. It looks them up in the policy
-// if t.Names is nil, as it is in an in-process cache.
+// tenantParts returns the NameIDs of a permission's purpose and channel. It looks them up in the
+// policy if t.Names is nil, as it is in an in-process cache.
 func tenantParts(t *policy.Tenant, permission event.NameID) (purpose, channel event.NameID) {
 	if t.Names != nil || t.Policy == nil {
 		return t.Names.Parts(permission)

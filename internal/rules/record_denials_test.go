@@ -19,7 +19,9 @@ func genTenant(isReplica bool) *policy.Tenant {
 	for _, name := range genPermissions {
 		one := genBound(name)
 		p.Permissions = append(p.Permissions, *one)
-		bindings[name] = policy.Binding{ID: one.ID, PurposeID: one.PurposeID, ChannelID: one.ChannelID}
+		bindings[name] = policy.Binding{
+			ID: one.ID, PurposeID: one.PurposeID, ChannelID: one.ChannelID,
+		}
 	}
 	p, err := p.BindTo(0, bindings)
 	if err != nil {
@@ -37,7 +39,8 @@ func genTenant(isReplica bool) *policy.Tenant {
 func drawUndated(t *rapid.T, history []event.Event) []event.Event {
 	history = slices.Clone(history)
 	for i := range history {
-		if e := &history[i]; e.Kind == event.Granted && e.Terms == (event.Terms{}) && oneIn(t, 4, "undated") {
+		if e := &history[i]; e.Kind == event.Granted && e.Terms == (event.Terms{}) &&
+			oneIn(t, 4, "undated") {
 			e.Undated = true
 		}
 	}
@@ -105,10 +108,12 @@ func TestAliasKeepsTerms(t *testing.T) {
 	}{
 		"an end": {event.Terms{ExpiresAt: onDay(10)},
 			map[int]consent.Reason{9: consent.ReasonPublicTask, 10: consent.ReasonExpired}},
-		"a start": {event.Terms{ValidFrom: onDay(10)}, map[int]consent.Reason{9: consent.ReasonExpired, 10: consent.ReasonExpired}},
+		"a start": {event.Terms{ValidFrom: onDay(10)},
+			map[int]consent.Reason{9: consent.ReasonExpired, 10: consent.ReasonExpired}},
 	} {
 		limited := grantOn(1, permission, func(e *event.Event) { e.Terms = tt.terms })
-		own := FoldHistory([]event.Event{limited, eventOn(event.GroundsRecorded, 3, permission)}, genContext)
+		own := FoldHistory([]event.Event{limited, eventOn(event.GroundsRecorded, 3, permission)},
+			genContext)
 		r := own.WithDenialsOf(other, genTenant(true))
 		for day, want := range tt.want {
 			if d := Decide(p, r, Question{}, onDay(day)); d.Reason != want {
@@ -140,10 +145,11 @@ func TestAliasAppliesAsRecorded(t *testing.T) {
 			forgot = forgot || hasForgottenStart(own, denials, s.p)
 			// The record doesn't store that a guardian's authorisation was undated. It also
 			// includes the birth date that accompanies the refusal under the alias.
-			forgot = forgot || other.guardianRefusal() != nil && (other.attributes().birthDate() != event.Date{} ||
-				slices.ContainsFunc(own, func(e event.Event) bool {
-					return e.Stamped && e.Attributes.GuardianAuthorised != nil
-				}))
+			forgot = forgot ||
+				other.guardianRefusal() != nil && (other.attributes().birthDate() != event.Date{} ||
+					slices.ContainsFunc(own, func(e event.Event) bool {
+						return e.Stamped && e.Attributes.GuardianAuthorised != nil
+					}))
 			// The record also doesn't store that an undated confirmation followed a blocking event
 			// and so may refer to an older consent.
 			forgot = forgot || s.p.ConfirmByReference
@@ -162,7 +168,8 @@ func TestAliasAppliesAsRecorded(t *testing.T) {
 			isUndated := func(e event.Event) bool { // invalidated, not dropped; see WithDenialsOf
 				return e.Undated || e.Stamped && e.Evidence.Reference == ""
 			}
-			isVoid := other.ErasedAt() != 0 || got.Reason == consent.ReasonExpired || slices.ContainsFunc(own, isUndated)
+			isVoid := other.ErasedAt() != 0 || got.Reason == consent.ReasonExpired ||
+				slices.ContainsFunc(own, isUndated)
 			isVoid = isVoid || other.hasLimits() || isRefusedAnew(FoldHistory(own, genContext), other, s.p)
 			if want.Allowed && !got.Allowed && !isVoid && !mayComeFromEvictedGrant(s, want) {
 				t.Fatalf("Decide() with an alias's blocking events %+v = %+v, want ALLOW as for "+
@@ -180,7 +187,10 @@ func revocationsByName(r Record) (events []event.Event) {
 			continue
 		}
 		if of, name := genContext.Names.Name(id); of != event.ChannelName {
-			e := event.Event{Kind: event.ObjectionLifted, OccurredAt: consent.Time(at), Objection: markObjections[kind]}
+			e := event.Event{
+				Kind: event.ObjectionLifted, OccurredAt: consent.Time(at),
+				Objection: markObjections[kind],
+			}
 			e.Scope.Permissions = []string{name}
 			if of == event.PurposeName {
 				e.Scope = event.Scope{Purposes: []string{name}}
@@ -231,7 +241,8 @@ func standingEvents(r Record, t *policy.Tenant) (events []event.Event) {
 		kind, id, at := factOf(word)
 		switch {
 		case kind == factSubject && id == otherErased:
-			events = append(events, event.Event{Kind: event.Withdrawn, OccurredAt: consent.Time(at)})
+			events = append(events,
+				event.Event{Kind: event.Withdrawn, OccurredAt: consent.Time(at)})
 			continue
 		case kind == factAuthorised:
 			_, name := t.Names.Name(id)
@@ -243,11 +254,14 @@ func standingEvents(r Record, t *policy.Tenant) (events []event.Event) {
 		case kind == factSubject:
 			continue
 		}
-		e := event.Event{OccurredAt: consent.Time(at), Kind: factEvents[kind], Objection: map[factKind]event.ObjectionKind{
-			factKind(MarkObjectedMarketing):  event.ObjectionMarketing,
-			factKind(MarkObjectedProcessing): event.ObjectionProcessing,
-			factKind(MarkObjectedProfiling):  event.ObjectionProfiling,
-		}[kind]}
+		e := event.Event{
+			OccurredAt: consent.Time(at), Kind: factEvents[kind],
+			Objection: map[factKind]event.ObjectionKind{
+				factKind(MarkObjectedMarketing):  event.ObjectionMarketing,
+				factKind(MarkObjectedProcessing): event.ObjectionProcessing,
+				factKind(MarkObjectedProfiling):  event.ObjectionProfiling,
+			}[kind],
+		}
 		if id != 0 {
 			switch over, name := t.Names.Name(id); over {
 			case event.PermissionName:

@@ -125,7 +125,9 @@ func (r Record) formerNames(p *policy.Permission) []policy.ScopeID {
 
 // outlastsRevocation reports whether a lifted opt-out of a former name still denies BasisConsent,
 // as it would under the current name. For other bases, see unliftedOptOut.
-func (r Record) outlastsRevocation(p *policy.Permission, kind MarkKind, name event.NameID, at consent.Time) bool {
+func (r Record) outlastsRevocation(
+	p *policy.Permission, kind MarkKind, name event.NameID, at consent.Time,
+) bool {
 	// A revocation fully lifts an objection, but never restores a withdrawn or refused consent.
 	isAnswer := kind == MarkWithdrawn || kind == MarkRefused
 	if !isAnswer || !p.HasBasis(consent.BasisConsent) {

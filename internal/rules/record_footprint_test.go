@@ -27,18 +27,23 @@ func TestFootprint(t *testing.T) {
 	const news = "news/email"
 	f := newFixture(t, footprintPolicy)
 	tenant := &policy.Tenant{Names: f.c.Names, Policy: f.policy}
-	newsIDs, adsIDs := []event.NameID{f.permission(t, news).ID}, []event.NameID{f.permission(t, "ads").ID}
+	newsIDs, adsIDs := []event.NameID{f.permission(t, news).ID}, []event.NameID{
+		f.permission(t, "ads").ID,
+	}
 
 	consent, ofString := grantOn(1, news), grantOn(1, "ads", endsAsString)
 	forms := []uint16{SubmissionHash(&consent)}
-	withdrawalOf := func(s event.Scope) event.Event { return withScope(eventOn(event.Withdrawn, 2), s) }
+	withdrawalOf := func(s event.Scope) event.Event {
+		return withScope(eventOn(event.Withdrawn, 2), s)
+	}
 
 	for _, c := range []struct {
 		name   string
 		events []event.Event
 		want   *Footprint // nil if the footprint is expected to be incomplete
 	}{
-		{"consent", []event.Event{consent}, &Footprint{Newest: onDay(1), Consents: newsIDs, Submissions: forms}},
+		{"consent", []event.Event{consent},
+			&Footprint{Newest: onDay(1), Consents: newsIDs, Submissions: forms}},
 		{
 			"confirmed consent", []event.Event{consent, eventOn(event.Confirmed, 2, news)},
 			&Footprint{Newest: onDay(2), Consents: newsIDs, Submissions: forms},
@@ -66,7 +71,8 @@ func TestFootprint(t *testing.T) {
 		{
 			"TC string", []event.Event{ofString},
 			&Footprint{
-				Newest: onDay(1), StringsEnd: ofString.Terms.ExpiresAt, Consents: adsIDs, Submissions: forms,
+				Newest: onDay(1), StringsEnd: ofString.Terms.ExpiresAt, Consents: adsIDs,
+				Submissions: forms,
 			},
 		},
 
@@ -78,7 +84,8 @@ func TestFootprint(t *testing.T) {
 		{"end of a string without tcf", []event.Event{grantOn(1, news, endsAsString)}, nil},
 		{
 			"withdrawn end date",
-			[]event.Event{grantOn(1, news, until(onDay(9))), eventOn(event.Withdrawn, 2, news)}, nil,
+			[]event.Event{grantOn(1, news, until(onDay(9))), eventOn(event.Withdrawn, 2, news)},
+			nil,
 		},
 		{"invalid consent", []event.Event{grantOn(1, news, preTicked)}, nil},
 		{"objection", []event.Event{consent, eventOn(event.Objected, 2, news)}, nil},
@@ -94,7 +101,10 @@ func TestFootprint(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			// Start with stale values, which Footprint must overwrite.
-			got := Footprint{StringsEnd: 9, Consents: []event.NameID{9}, OptOuts: []event.NameID{9}, Submissions: []uint16{9}}
+			got := Footprint{
+				StringsEnd: 9, Consents: []event.NameID{9}, OptOuts: []event.NameID{9},
+				Submissions: []uint16{9},
+			}
 
 			isComplete := FoldHistory(c.events, f.c).Footprint(tenant, &got)
 			if isComplete != (c.want != nil) {
@@ -102,7 +112,8 @@ func TestFootprint(t *testing.T) {
 					isComplete, c.want != nil, got)
 			}
 
-			got.Consents, got.Submissions = slices.Compact(got.Consents), slices.Compact(got.Submissions)
+			got.Consents, got.Submissions = slices.Compact(got.Consents),
+				slices.Compact(got.Submissions)
 			if diff := cmp.Diff(c.want, &got, cmpopts.EquateEmpty()); isComplete && diff != "" {
 				t.Errorf("Footprint() mismatch (-want +got):\n%s", diff)
 			}
@@ -129,21 +140,25 @@ func TestUntimedConsents(t *testing.T) {
 		want   []UntimedConsent
 	}{
 		{"dated", []event.Event{grantOn(1, news)}, nil},
-		{"stamped", []event.Event{grantOn(1, news, isStamped)}, []UntimedConsent{{p, onDay(1), form, false}}},
-		{"undated", []event.Event{grantOn(1, news, isUndated)}, []UntimedConsent{{p, onDay(1), form, true}}},
+		{"stamped", []event.Event{grantOn(1, news, isStamped)},
+			[]UntimedConsent{{p, onDay(1), form, false}}},
+		{"undated", []event.Event{grantOn(1, news, isUndated)},
+			[]UntimedConsent{{p, onDay(1), form, true}}},
 		{
 			"stamped without a reference", []event.Event{grantOn(1, news, isStamped, noProof)},
 			[]UntimedConsent{{p, onDay(1), 0, true}},
 		},
 		{
-			"stamped and confirmed", []event.Event{grantOn(1, news, isStamped), eventOn(event.Confirmed, 2, news)},
+			"stamped and confirmed",
+			[]event.Event{grantOn(1, news, isStamped), eventOn(event.Confirmed, 2, news)},
 			[]UntimedConsent{{p, onDay(1), form, false}},
 		},
 		{
 			"undeclared", []event.Event{grantOn(1, "removed", isUndated)},
 			[]UntimedConsent{{nil, onDay(1), form, true}},
 		},
-		{"withdrawn", []event.Event{grantOn(1, news, isUndated), eventOn(event.Withdrawn, 2, news)}, nil},
+		{"withdrawn",
+			[]event.Event{grantOn(1, news, isUndated), eventOn(event.Withdrawn, 2, news)}, nil},
 		{"TC string", []event.Event{grantOn(1, "ads", isUndated, endsAsString)}, nil},
 	} {
 		got := slices.Collect(FoldHistory(c.events, f.c).UntimedConsents(f.policy))

@@ -64,7 +64,9 @@ func (k factKind) isOptOut() bool { return factEvents[k].IsOptOut() }
 func (k factKind) isSharedAcrossIDs() bool { return factEvents[k].IsShared() }
 
 // eachCovered calls visit for each grant in the scope of a blocking event.
-func (r Record) eachCovered(denial *event.Event, n *event.Names, visit func(permission string, at consent.Time)) {
+func (r Record) eachCovered(
+	denial *event.Event, n *event.Names, visit func(permission string, at consent.Time),
+) {
 	for i := range r.grantCount() {
 		consent := r.grant(i)
 		if _, name := n.Name(consent.permission); denial.Covers(name) {

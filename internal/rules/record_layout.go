@@ -145,7 +145,8 @@ func factKey(kind factKind, id event.NameID) uint64 {
 
 // factOf decodes a fact word.
 func factOf(word uint64) (kind factKind, id event.NameID, value uint64) {
-	return factKind(word >> (nameBits + timeBits)), event.NameID(word >> timeBits), word & uint64(event.MaxTime)
+	return factKind(word >> (nameBits + timeBits)), event.NameID(word >> timeBits),
+		word & uint64(event.MaxTime)
 }
 
 // header returns header word i, or zero if the record has no header.

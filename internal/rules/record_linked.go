@@ -26,7 +26,8 @@ func (r Record) LinkedDenials(own Record, t *policy.Tenant) (denials []event.Eve
 			// erasure is stored as otherErased.
 		case kind == factSuppressed && consent.Time(at) == erasedAt:
 			// Skip the suppression, because the erasure implies it.
-		case factEvents[kind] == event.Objected && r.isLiftedWholly(MarkKind(kind), id, consent.Time(at), t):
+		case factEvents[kind] == event.Objected &&
+			r.isLiftedWholly(MarkKind(kind), id, consent.Time(at), t):
 			// Skip an objection that was fully lifted.
 		default:
 			over, name := t.Names.Name(id)
@@ -43,7 +44,9 @@ func (r Record) LinkedDenials(own Record, t *policy.Tenant) (denials []event.Eve
 
 // linkedGuardianRefusal returns a guardian's refusal as an event, if the record's refusal differs
 // from the refusal in the id's own record.
-func (r Record) linkedGuardianRefusal(own Record, t *policy.Tenant) (refusal event.Event, found bool) {
+func (r Record) linkedGuardianRefusal(
+	own Record, t *policy.Tenant,
+) (refusal event.Event, found bool) {
 	words, ownWords := r.guardianRefusal(), own.guardianRefusal()
 	if slices.Equal(words, ownWords) {
 		return refusal, false

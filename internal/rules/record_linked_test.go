@@ -38,12 +38,14 @@ func TestLinkedDenials(t *testing.T) {
 			want:  []event.Event{eventOn(event.Withdrawn, 2, email)},
 		},
 		{
-			name: "the subject said it later itself", own: []event.Event{eventOn(event.Withdrawn, 3, email)},
+			name:  "the subject said it later itself",
+			own:   []event.Event{eventOn(event.Withdrawn, 3, email)},
 			other: []event.Event{eventOn(event.Withdrawn, 2, email)},
 		},
 		{
-			name: "an erasure", own: []event.Event{grantOn(1, email)}, other: []event.Event{erasedOn(2)},
-			want: []event.Event{erasedOn(2)},
+			name: "an erasure", own: []event.Event{grantOn(1, email)},
+			other: []event.Event{erasedOn(2)},
+			want:  []event.Event{erasedOn(2)},
 		},
 		{
 			name:  "an erasure, and a later withdrawal from everything",
@@ -56,18 +58,21 @@ func TestLinkedDenials(t *testing.T) {
 			want:  []event.Event{erasedOn(2), suppressedOn(3)},
 		},
 		{
-			name: "erasures of both", own: []event.Event{erasedOn(3)}, other: []event.Event{erasedOn(2)},
-			want: []event.Event{erasedOn(2)},
+			name: "erasures of both", own: []event.Event{erasedOn(3)},
+			other: []event.Event{erasedOn(2)},
+			want:  []event.Event{erasedOn(2)},
 		},
 		{
 			name: "objections to each kind of processing",
 			other: []event.Event{
 				withScope(objectionOn(1, event.ObjectionMarketing), post),
-				objectionOn(2, event.ObjectionProcessing, email), objectionOn(3, event.ObjectionProfiling),
+				objectionOn(2, event.ObjectionProcessing, email),
+				objectionOn(3, event.ObjectionProfiling),
 			},
 			want: []event.Event{
 				withScope(objectionOn(1, event.ObjectionMarketing), post),
-				objectionOn(2, event.ObjectionProcessing, email), objectionOn(3, event.ObjectionProfiling),
+				objectionOn(2, event.ObjectionProcessing, email),
+				objectionOn(3, event.ObjectionProfiling),
 			},
 		},
 		{
@@ -75,13 +80,17 @@ func TestLinkedDenials(t *testing.T) {
 			other: []event.Event{objectionOn(2, event.ObjectionMarketing, email)},
 		},
 		{
-			name:  "a guardian's no",
-			other: []event.Event{refusedOn(1), withScope(refusedOn(2), event.Scope{Permissions: []string{email}})},
-			want:  []event.Event{refusedOn(2)},
+			name: "a guardian's no",
+			other: []event.Event{
+				refusedOn(1), withScope(refusedOn(2), event.Scope{Permissions: []string{email}}),
+			},
+			want: []event.Event{refusedOn(2)},
 		},
 		{
-			name:  "a guardian's no to a permission, and an erasure",
-			other: []event.Event{withScope(refusedOn(1), event.Scope{Permissions: []string{email}}), erasedOn(2)},
+			name: "a guardian's no to a permission, and an erasure",
+			other: []event.Event{
+				withScope(refusedOn(1), event.Scope{Permissions: []string{email}}), erasedOn(2),
+			},
 			want: []event.Event{
 				erasedOn(2), withScope(refusedOn(1), event.Scope{Permissions: []string{email}}),
 			},
@@ -94,11 +103,13 @@ func TestLinkedDenials(t *testing.T) {
 		{
 			name: "what counts for the person, and what concerns one id alone",
 			other: []event.Event{
-				suppressedOn(1), globalEvent(onDay(2), event.Restricted), eventOn(event.Refused, 3, email),
-				eventOn(event.Undeliverable, 4), eventOn(event.Invalidated, 5),
+				suppressedOn(1), globalEvent(onDay(2), event.Restricted),
+				eventOn(event.Refused, 3, email), eventOn(event.Undeliverable, 4),
+				eventOn(event.Invalidated, 5),
 			},
 			want: []event.Event{
-				eventOn(event.Refused, 3, email), suppressedOn(1), globalEvent(onDay(2), event.Restricted),
+				eventOn(event.Refused, 3, email), suppressedOn(1),
+				globalEvent(onDay(2), event.Restricted),
 			},
 		},
 	}
@@ -141,7 +152,8 @@ func TestLinkedDenialsAreComplete(t *testing.T) {
 				t.Fatalf("the decision changed from %+v to %+v after linking %v, but "+
 					"LinkedDenials() is empty, want at least one event", alone, with, other)
 			}
-			if slices.ContainsFunc(linked, func(e event.Event) bool { return !e.CountsForLinked() }) {
+			if slices.ContainsFunc(linked,
+				func(e event.Event) bool { return !e.CountsForLinked() }) {
 				t.Fatalf("LinkedDenials() = %+v, want only events that apply to linked ids", linked)
 			}
 		}
@@ -166,7 +178,8 @@ func TestMergedRecords(t *testing.T) {
 				t.Fatalf("Merge(%x, %x) = %x, want a valid record: %v", first, second, merged, err)
 			}
 			for _, denial := range s.history {
-				if denial.Kind != event.Withdrawn && denial.Kind != event.Refused || !refCovers(denial, s.p) {
+				if denial.Kind != event.Withdrawn && denial.Kind != event.Refused ||
+					!refCovers(denial, s.p) {
 					continue
 				}
 				if c := merged.Consent(s.p); c.State == StateGiven && c.Since <= denial.OccurredAt {
@@ -181,7 +194,9 @@ func TestMergedRecords(t *testing.T) {
 // TestMergeOfDatedConsent merges a consent with an undated copy from an imported list. Only the
 // dated consent must remain.
 func TestMergeOfDatedConsent(t *testing.T) {
-	dated := event.Event{Kind: event.Granted, OccurredAt: genStart, Scope: event.Scope{Permissions: []string{email}}}
+	dated := event.Event{
+		Kind: event.Granted, OccurredAt: genStart, Scope: event.Scope{Permissions: []string{email}},
+	}
 	listed := dated
 	listed.Undated = true
 	first := FoldHistory([]event.Event{dated}, genContext)
@@ -242,7 +257,9 @@ func TestMergeOfOldFacts(t *testing.T) {
 
 	imported := event.Event{Kind: event.Granted, OccurredAt: third, Undated: true,
 		Scope: event.Scope{Permissions: []string{name}}}
-	for _, kind := range []event.Kind{event.Withdrawn, event.Refused, event.Objected, event.Suppressed, event.Erased} {
+	for _, kind := range []event.Kind{
+		event.Withdrawn, event.Refused, event.Objected, event.Suppressed, event.Erased,
+	} {
 		for _, merged := range merge(imported, event.Event{Kind: kind, OccurredAt: second}) {
 			if merged.Consent(p).State == StateGiven {
 				t.Errorf("Consent().State after merging an undated consent with a %s event = "+
@@ -254,10 +271,15 @@ func TestMergeOfOldFacts(t *testing.T) {
 	country := "DE"
 	customer := event.Event{Kind: event.AttributesSet, OccurredAt: first,
 		Attributes: event.Attributes{Relationship: event.RelationshipCustomer}}
-	newer := event.Event{Kind: event.AttributesSet, OccurredAt: third, Attributes: event.Attributes{Country: &country}}
+	newer := event.Event{
+		Kind: event.AttributesSet, OccurredAt: third,
+		Attributes: event.Attributes{Country: &country},
+	}
 	erasure := fold(event.Event{Kind: event.Erased, OccurredAt: second})
 	interested := *p
-	interested.Bases, interested.NoticeAtCollect = []consent.Basis{consent.BasisLegitimateInterest}, true
+	interested.Bases, interested.NoticeAtCollect = []consent.Basis{
+		consent.BasisLegitimateInterest,
+	}, true
 	interested.Assessment, interested.Relationships = "LIA", 1<<event.RelationshipCustomer
 	for _, merged := range merge(customer, newer) {
 		now := third + 1

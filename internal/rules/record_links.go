@@ -41,7 +41,8 @@ type LinkPeriod struct {
 
 // Has reports whether p contains a link between exactly these ids.
 func (p LinkPeriod) Has(ids []event.Pseudonym) bool {
-	return slices.ContainsFunc(p.Sets, func(set []event.Pseudonym) bool { return slices.Equal(set, ids) })
+	return slices.ContainsFunc(p.Sets,
+		func(set []event.Pseudonym) bool { return slices.Equal(set, ids) })
 }
 
 // LinkedAnewAt returns when the id was linked again after the previous unlink. It returns zero

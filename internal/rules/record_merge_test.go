@@ -45,7 +45,9 @@ func TestMergeKeepsUsesOfEvictedGrant(t *testing.T) {
 	}
 	weakest := consents[maxGrants]
 	weakest.Evidence.Method = event.MethodUnknown
-	use := event.Event{Kind: event.Used, OccurredAt: weakest.OccurredAt + genDay, Scope: weakest.Scope}
+	use := event.Event{
+		Kind: event.Used, OccurredAt: weakest.OccurredAt + genDay, Scope: weakest.Scope,
+	}
 
 	full := FoldHistory(consents[:maxGrants], genContext)
 	merged := full.Merge(FoldHistory([]event.Event{weakest, use}, genContext), genContext.Names)

@@ -36,13 +36,16 @@ func TestReplayedSubmissions(t *testing.T) {
 		{"after a no here", []event.Event{first}, []event.Event{no, form(10, "form-1", stamped)},
 			consent.ReasonWithdrawn, consent.ReasonConsent},
 		{"after an erasure there", []event.Event{first, {Kind: event.Erased, OccurredAt: onDay(5)}},
-			[]event.Event{form(10, "form-1", stamped)}, consent.ReasonSuppressed, consent.ReasonConsent},
-		{"confirmed there", []event.Event{first, confirmed, no}, []event.Event{form(10, "form-1", stamped)},
-			consent.ReasonWithdrawn, consent.ReasonConsent},
+			[]event.Event{form(10, "form-1", stamped)}, consent.ReasonSuppressed,
+			consent.ReasonConsent},
+		{"confirmed there", []event.Event{first, confirmed, no},
+			[]event.Event{form(10, "form-1", stamped)}, consent.ReasonWithdrawn,
+			consent.ReasonConsent},
 		{"after its end there", []event.Event{brief}, []event.Event{form(10, "form-1", stamped)},
 			consent.ReasonExpired, consent.ReasonConsent},
-		{"after the end that a later form sets there", []event.Event{first, form(3, "form-2", until(onDay(20)))},
-			[]event.Event{form(10, "form-1", stamped)}, consent.ReasonExpired, consent.ReasonConsent},
+		{"after the end that a later form sets there",
+			[]event.Event{first, form(3, "form-2", until(onDay(20)))}, []event.Event{form(10,
+				"form-1", stamped)}, consent.ReasonExpired, consent.ReasonConsent},
 		{"without a no", []event.Event{first}, []event.Event{form(10, "form-1", stamped)},
 			consent.ReasonConsent, consent.ReasonConsent},
 		{"with its own date", []event.Event{first, no}, []event.Event{form(10, "form-1")},
@@ -50,14 +53,17 @@ func TestReplayedSubmissions(t *testing.T) {
 		{"a new form", []event.Event{first, no}, []event.Event{form(10, "form-2", stamped)},
 			consent.ReasonConsent, consent.ReasonConsent},
 		{"a form that was given there after the no", []event.Event{first, no, form(8, "form-2")},
-			[]event.Event{form(10, "form-2", stamped)}, consent.ReasonConsent, consent.ReasonConsent},
+			[]event.Event{form(10, "form-2", stamped)}, consent.ReasonConsent,
+			consent.ReasonConsent},
 		{"a form that was first sent here", []event.Event{no, form(11, "form-2", stamped)},
-			[]event.Event{form(10, "form-2", stamped)}, consent.ReasonConsent, consent.ReasonConsent},
+			[]event.Event{form(10, "form-2", stamped)}, consent.ReasonConsent,
+			consent.ReasonConsent},
 		{"no reference", []event.Event{no}, []event.Event{form(10, "", stamped)},
 			consent.ReasonWithdrawn, consent.ReasonConsent},
 		{"after a guardian's yes to earlier consents", []event.Event{first},
 			[]event.Event{attributesOn(1, event.Attributes{BirthDate: &child}),
-				attributesOn(5, event.Attributes{GuardianAuthorised: &yes}), form(10, "form-1", stamped)},
+				attributesOn(5, event.Attributes{GuardianAuthorised: &yes}),
+				form(10, "form-1", stamped)},
 			consent.ReasonMinorNoGuardian, consent.ReasonMinorNoGuardian},
 	}
 	w := newFixture(t, "age_of_consent: {default: 16}\npurposes: {newsletter: {direct_marketing: true, bases: [consent], "+
@@ -130,7 +136,8 @@ func TestFormsOfRegularVisitor(t *testing.T) {
 	}{
 		{"withdrawn before the clicks", []event.Event{eventOn(event.Withdrawn, 2, email)}, nil},
 		{"withdrawn after the clicks", nil, []event.Event{eventOn(event.Withdrawn, 4, email)}},
-		{"confirmed", []event.Event{confirmation}, []event.Event{eventOn(event.Withdrawn, 4, email)}},
+		{"confirmed", []event.Event{confirmation},
+			[]event.Event{eventOn(event.Withdrawn, 4, email)}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			there := testLedger{c: genContext}
@@ -165,8 +172,10 @@ func TestNewFormsApply(t *testing.T) {
 		for i := range historiesPerCheck {
 			s := drawScenario(t)
 			other := FoldHistory(drawScenarioHistory(t, s.p), genContext)
-			e := event.Event{Kind: event.Granted, OccurredAt: onDay(26), Scope: event.Scope{Permissions: []string{s.p.Name}},
-				Evidence: proofOf(onDay(26))}
+			e := event.Event{
+				Kind: event.Granted, OccurredAt: onDay(26),
+				Scope: event.Scope{Permissions: []string{s.p.Name}}, Evidence: proofOf(onDay(26)),
+			}
 			e.Evidence.Reference = fmt.Sprint("new/", i)
 			if at, _ := other.findOriginal(s.p.ID, newReferenceHash(&e), event.MaxTime); at != 0 {
 				continue

@@ -249,7 +249,9 @@ func (r Record) eachAgeCountry(at consent.Time, visit func(country [2]byte)) {
 
 // reachesConsentAgeAt returns when the person reaches the highest age of consent that applied at
 // givenAt.
-func (r Record) reachesConsentAgeAt(p *policy.Permission, born event.Date, givenAt consent.Time) (from consent.Time) {
+func (r Record) reachesConsentAgeAt(
+	p *policy.Permission, born event.Date, givenAt consent.Time,
+) (from consent.Time) {
 	// A cleared birth date applies only to consents given before it was cleared.
 	if clearedAt := r.subjectTime(birthCleared); clearedAt != 0 && givenAt > clearedAt {
 		return 0

@@ -225,7 +225,9 @@ func (r Record) isBlockedBetween(from, until consent.Time, t *policy.Tenant) boo
 // isOpenWithdrawal reports whether a withdrawal or refusal is still in force. Lifting one takes a
 // revocation that names the permission or purpose (see lastLifted), so a global one (id 0) always
 // counts as in force.
-func (r Record) isOpenWithdrawal(kind MarkKind, id event.NameID, at consent.Time, t *policy.Tenant) bool {
+func (r Record) isOpenWithdrawal(
+	kind MarkKind, id event.NameID, at consent.Time, t *policy.Tenant,
+) bool {
 	if id == 0 {
 		return true
 	}

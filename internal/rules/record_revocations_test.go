@@ -16,7 +16,9 @@ func TestBorrowedRevocationLiftsNothingElse(t *testing.T) {
 		"assessment: LIA-1, notice_at_collection: true}}")
 	tenant, p := &policy.Tenant{Names: w.c.Names}, w.permission(t, name)
 	ev := func(kind event.Kind, day int) event.Event {
-		return event.Event{Kind: kind, OccurredAt: onDay(day), Scope: event.Scope{Permissions: []string{name}}}
+		return event.Event{
+			Kind: kind, OccurredAt: onDay(day), Scope: event.Scope{Permissions: []string{name}},
+		}
 	}
 
 	objected := FoldHistory([]event.Event{ev(event.Objected, 1)}, w.c)
@@ -42,7 +44,8 @@ func TestReplayedGroundsKeepTheirTime(t *testing.T) {
 		e.Stamped, e.Evidence.Reference = true, reference
 		return e
 	}
-	address := FoldHistory([]event.Event{grounds(1, "cases/1"), eventOn(event.Objected, 2, name)}, w.c)
+	address := FoldHistory([]event.Event{grounds(1, "cases/1"), eventOn(event.Objected, 2, name)},
+		w.c)
 
 	for reference, want := range map[string]bool{"cases/1": false, "cases/2": true} {
 		number := FoldHistory([]event.Event{grounds(3, reference)}, w.c)

@@ -102,8 +102,8 @@ type ErasedSubmission struct {
 	At   consent.Time
 }
 
-// SubmissionHash returns a hash of a consent's reference. It returns zero without a reference, and for
-// other events.
+// SubmissionHash returns a hash of a consent's reference. It returns zero without a reference, and
+// for other events.
 func SubmissionHash(e *event.Event) uint16 {
 	if e.Kind != event.Granted {
 		return 0
@@ -111,8 +111,9 @@ func SubmissionHash(e *event.Event) uint16 {
 	return uint16(newReferenceHash(e) & hashMask)
 }
 
-// UndatedSubmissionHash returns a second hash of the event's reference. A record stores it to remember
-// that the consent was imported without a date. It is zero if the event needs no such hash.
+// UndatedSubmissionHash returns a second hash of the event's reference. A record stores it to
+// remember that the consent was imported without a date. It is zero if the event needs no such
+// hash.
 func UndatedSubmissionHash(e *event.Event) uint16 {
 	// Consents from TC strings don't need the hash, because their replays are already flagged as
 	// undated.
@@ -339,8 +340,9 @@ func (f *foldState) keepReference(ev *event.Event) {
 		}
 	}
 
-	// After an erasure, a refold may also add this submission from FoldContext.ErasedSubmissions, whose
-	// hashes never have hashLacksTime. Clear the flag, so that the submission isn't stored twice.
+	// After an erasure, a refold may also add this submission from FoldContext.ErasedSubmissions,
+	// whose hashes never have hashLacksTime. Clear the flag, so that the submission isn't stored
+	// twice.
 	if f.record.ErasedAt() != 0 {
 		hash &= hashMask
 	}
@@ -348,8 +350,9 @@ func (f *foldState) keepReference(ev *event.Event) {
 }
 
 // reduceToErasedHashes clears the hashLacksTime flag in all stored reference hashes. Once erased
-// events are deleted, the hashes are rebuilt from ErasedSubmission values, which lack the flag, and the
-// record must come out the same. The record must have no grants, because only they need the flag.
+// events are deleted, the hashes are rebuilt from ErasedSubmission values, which lack the flag, and
+// the record must come out the same. The record must have no grants, because only they need the
+// flag.
 func (f *foldState) reduceToErasedHashes() {
 	// Facts with hashLacksTime sort last.
 	for known := f.record.submissionTimes(); len(known) > 0; known = f.record.submissionTimes() {

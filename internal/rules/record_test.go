@@ -111,9 +111,10 @@ func TestAttributes(t *testing.T) {
 	}
 	c := foldContext(t)
 	everything := event.Attributes{
-		BirthDate: new(dateOf(2011, 7, 24)), Country: &country, Relationship: event.RelationshipCustomer,
-		GuardianAuthorised: &yes, AddressFromSale: &yes, OptOutNoticeGiven: &no,
-		ContractActive: &yes, Business: &yes, LastSale: new(dateOf(1970, 1, 2)),
+		BirthDate: new(dateOf(2011, 7, 24)), Country: &country,
+		Relationship: event.RelationshipCustomer, GuardianAuthorised: &yes, AddressFromSale: &yes,
+		OptOutNoticeGiven: &no, ContractActive: &yes, Business: &yes,
+		LastSale: new(dateOf(1970, 1, 2)),
 	}
 	r, _ := Fold(nil, set(everything), c)
 	if diff := cmp.Diff(everything, r.Expand(c.Names).Attributes); diff != "" {
@@ -132,7 +133,8 @@ func TestAttributes(t *testing.T) {
 	r, effect := Fold(r, change, c)
 	want := event.Attributes{
 		Relationship: event.RelationshipCustomer, GuardianAuthorised: &yes, AddressFromSale: &yes,
-		OptOutNoticeGiven: &no, ContractActive: &no, Business: &yes, LastSale: new(dateOf(1970, 1, 2)),
+		OptOutNoticeGiven: &no, ContractActive: &no, Business: &yes,
+		LastSale: new(dateOf(1970, 1, 2)),
 	}
 	if diff := cmp.Diff(want, r.Expand(c.Names).Attributes); diff != "" || effect != event.Applied {
 		t.Errorf("Fold() effect = %d, want Applied; attributes diff (-want +got):\n%s",
@@ -212,11 +214,13 @@ func TestValidateRejects(t *testing.T) {
 		t.Fatal(err)
 	}
 	facts := len(whole) - len(whole.facts())
-	requested, _ := findFact(whole.facts(), factRequested, c.Names.ID(event.PermissionName, "ads/email"))
+	requested, _ := findFact(whole.facts(), factRequested,
+		c.Names.ID(event.PermissionName, "ads/email"))
 	requested += facts
 	// Under FourthRules, later grants never have narrower terms.
 	old := newFoldState(
-		FoldHistory([]event.Event{granted(10, until(90)), granted(20, unproven, until(95))}, c), 0, c)
+		FoldHistory([]event.Event{granted(10, until(90)), granted(20, unproven, until(95))}, c), 0,
+		c)
 	id := old.record.grant(0).permission
 	list := old.record.limitedGrants(nil, id)
 	for i := range list {
@@ -428,7 +432,10 @@ func FuzzRecord(f *testing.F) {
 		FoldHistory([]event.Event{granted(10), granted(20, unprovenUnder(2), until(90)),
 			granted(20, unprovenUnder(1)), granted(30, unprovenUnder(0), until(95))}, c),
 		FoldHistory([]event.Event{globalEvent(10, event.Erased),
-			{Kind: event.AttributesSet, OccurredAt: 20, Attributes: event.Attributes{Relationship: 2}}}, c),
+			{
+				Kind: event.AttributesSet, OccurredAt: 20,
+				Attributes: event.Attributes{Relationship: 2},
+			}}, c),
 	} {
 		var data []byte
 		for _, word := range r {

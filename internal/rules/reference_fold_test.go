@@ -85,8 +85,10 @@ func refSteps(p *policy.Permission, history []event.Event) []refStep {
 		first := e
 		first.OccurredAt = min(refProofTime(p, e, history), refRevocationTime(i, history))
 		mayBeReplay := e.Kind == event.Granted && !refIsDenial(e) || e.Evidence.Reference != "" &&
-			slices.Contains([]event.Kind{event.Confirmed, event.ObjectionLifted, event.Unsuppressed, event.Unrestricted,
-				event.Deliverable, event.GroundsRecorded}, e.Kind)
+			slices.Contains([]event.Kind{
+				event.Confirmed, event.ObjectionLifted, event.Unsuppressed, event.Unrestricted,
+				event.Deliverable, event.GroundsRecorded,
+			}, e.Kind)
 		names := func(e event.Event) bool {
 			return !needsPermissions(e.Kind) || slices.Contains(e.Scope.Permissions, p.Name)
 		}
@@ -98,7 +100,8 @@ func refSteps(p *policy.Permission, history []event.Event) []refStep {
 			if !mayBeReplay || !e.Stamped && !e.Undated || !names(e) || !names(other) || !isSame {
 				continue
 			}
-			isDated := e.Kind == event.Granted && !refIsDenial(other) && !other.Stamped && !other.Undated
+			isDated := e.Kind == event.Granted && !refIsDenial(other) && !other.Stamped &&
+				!other.Undated
 			isFirst := other.OccurredAt < first.OccurredAt
 			if other.Kind == e.Kind && (isFirst || isDated && other.OccurredAt == first.OccurredAt) {
 				first.OccurredAt, hasTime = other.OccurredAt, isDated
@@ -106,7 +109,8 @@ func refSteps(p *policy.Permission, history []event.Event) []refStep {
 		}
 		for _, proof := range history { // earlier evidence may reference the form
 			if e.Kind == event.Granted && mayBeReplay && (e.Stamped || e.Undated) && !hasTime &&
-				proof.Kind == event.EvidenceAdded && names(proof) && proof.Evidence.Reference != "" &&
+				proof.Kind == event.EvidenceAdded && names(proof) &&
+				proof.Evidence.Reference != "" &&
 				proof.Evidence.Reference == e.Evidence.Reference {
 				first.OccurredAt = min(first.OccurredAt, proof.OccurredAt)
 			}
@@ -125,7 +129,8 @@ func refSteps(p *policy.Permission, history []event.Event) []refStep {
 		rank := func(step refStep) int { // a form takes the highest rank of its replays
 			highest := refRank(step.Event)
 			for _, other := range steps {
-				if step.Kind == event.Granted && !refIsDenial(step.Event) && other.Kind == event.Granted &&
+				if step.Kind == event.Granted && !refIsDenial(step.Event) &&
+					other.Kind == event.Granted &&
 					!refIsDenial(other.Event) && other.OccurredAt == step.OccurredAt &&
 					other.Evidence.Reference == step.Evidence.Reference &&
 					step.Evidence.Reference != "" {
@@ -144,9 +149,11 @@ func refSteps(p *policy.Permission, history []event.Event) []refStep {
 
 // refFold folds a history for one permission.
 func refFold(p *policy.Permission, history []event.Event) *refFacts {
-	f := &refFacts{times: map[string]consent.Time{}, answers: map[string]bool{}, relationship: "unknown",
+	f := &refFacts{
+		times: map[string]consent.Time{}, answers: map[string]bool{}, relationship: "unknown",
 		references: map[string]bool{}, forms: map[string]refForm{}, known: map[string]bool{},
-		doubleOptIn: p.DoubleOptIn, given: map[string]bool{}}
+		doubleOptIn: p.DoubleOptIn, given: map[string]bool{},
+	}
 	for _, e := range history {
 		f.hasGuardiansNo = f.hasGuardiansNo || e.IsGuardianRefusal()
 		if e.Kind == event.Granted && slices.Contains(e.Scope.Permissions, p.Name) {
@@ -203,7 +210,8 @@ func refRank(e event.Event) int {
 
 func refIsDenial(e event.Event) bool {
 	switch e.Kind {
-	case event.Refused, event.Withdrawn, event.Invalidated, event.Objected, event.Suppressed, event.Undeliverable, event.Restricted, event.Erased:
+	case event.Refused, event.Withdrawn, event.Invalidated, event.Objected, event.Suppressed,
+		event.Undeliverable, event.Restricted, event.Erased:
 		return true
 	case event.Granted:
 		return refVoid(e.Evidence.Method)
@@ -338,7 +346,9 @@ func (f *refFacts) recordNo(e event.Event) {
 	if e.Attributes.BirthDate != nil {
 		birth = *e.Attributes.BirthDate
 	}
-	ofAge := func(at consent.Time) bool { return birth == (event.Date{}) || at >= refBirthday(birth, 18) }
+	ofAge := func(at consent.Time) bool {
+		return birth == (event.Date{}) || at >= refBirthday(birth, 18)
+	}
 	isIdentified := !e.Stamped && !e.Undated || e.Evidence.Reference != ""
 	for name, answer := range map[string]*bool{
 		"contract": e.Attributes.ContractActive, "guardian": e.Attributes.GuardianAuthorised,

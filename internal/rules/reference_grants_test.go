@@ -306,7 +306,8 @@ func (f *refFacts) keepEnd(denied consent.Time, stays func(*refGrant) bool) {
 		}
 	}
 
-	ends = slices.DeleteFunc(ends, func(end consent.Time) bool { return end == 0 || end < f.liftedByName })
+	ends = slices.DeleteFunc(ends,
+		func(end consent.Time) bool { return end == 0 || end < f.liftedByName })
 	if len(ends) > 0 {
 		f.deniedEnd = slices.Min(ends)
 	}

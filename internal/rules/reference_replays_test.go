@@ -157,7 +157,8 @@ func (f *refFacts) saidAfterErasure() []refFact {
 }
 
 func (fact refFact) onlyAllows() bool {
-	return fact.value == event.RelationshipCustomer || fact.value == true && fact.field != "Business"
+	return fact.value == event.RelationshipCustomer ||
+		fact.value == true && fact.field != "Business"
 }
 
 // isLimitedBy reports whether a fact takes permissions away.

@@ -14,7 +14,9 @@ var refSignalDenials = map[SignalKind]string{
 }
 
 // refDecideSignal is like refDecide, but also handles requests with a signal.
-func refDecideSignal(p *policy.Permission, history []event.Event, q Question, now consent.Time) refDecision {
+func refDecideSignal(
+	p *policy.Permission, history []event.Event, q Question, now consent.Time,
+) refDecision {
 	recorded := refDecide(p, history, q, now)
 	denial, known := refSignalDenials[q.Signal.Kind]
 	if !known {

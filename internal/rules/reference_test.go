@@ -85,8 +85,10 @@ var (
 	refConsent        = []consent.Basis{consent.BasisConsent}
 	refCustomer       = []consent.Basis{consent.BasisExistingCustomer}
 	refInterest       = []consent.Basis{consent.BasisLegitimateInterest}
-	refObjectionBases = []consent.Basis{consent.BasisConsent, consent.BasisExistingCustomer, consent.BasisPresumedConsent,
-		consent.BasisLegitimateInterest, consent.BasisPublicTask}
+	refObjectionBases = []consent.Basis{
+		consent.BasisConsent, consent.BasisExistingCustomer, consent.BasisPresumedConsent,
+		consent.BasisLegitimateInterest, consent.BasisPublicTask,
+	}
 )
 
 var refRows = []refRow{
@@ -103,21 +105,23 @@ var refRows = []refRow{
 		return when(c.p.SpecialCategory && c.p.Article9Ground[c.basis] == "", "SPECIAL_CATEGORY")
 	}},
 	{9, nil, func(c *refCase) string {
-		fit := c.basis == consent.BasisConsent && c.explicit() || c.basis == consent.BasisContract ||
-			c.basis == consent.BasisLegalObligation
+		fit := c.basis == consent.BasisConsent && c.explicit() ||
+			c.basis == consent.BasisContract || c.basis == consent.BasisLegalObligation
 		return when(c.p.SignificantDecision && !fit, "AUTOMATED_DECISION")
 	}},
 	{10, nil, func(c *refCase) string {
-		return when(c.p.TerminalEquipment && !c.p.StrictlyNecessary && c.basis != consent.BasisConsent,
+		return when(c.p.TerminalEquipment && !c.p.StrictlyNecessary &&
+			c.basis != consent.BasisConsent,
 			"TERMINAL_CONSENT_REQUIRED")
 	}},
 	{11, refConsent, func(c *refCase) string {
 		return when(c.grant != nil && c.isUnderAge(c.grant), "MINOR_NO_GUARDIAN")
 	}},
-	{12, []consent.Basis{consent.BasisLegitimateInterest, consent.BasisExistingCustomer}, func(c *refCase) string {
-		return when(c.minor() && (c.p.DirectMarketing || c.p.ProfilingForMarketing),
-			"MINOR_PROTECTED")
-	}},
+	{12, []consent.Basis{consent.BasisLegitimateInterest, consent.BasisExistingCustomer},
+		func(c *refCase) string {
+			return when(c.minor() && (c.p.DirectMarketing || c.p.ProfilingForMarketing),
+				"MINOR_PROTECTED")
+		}},
 	{refCountry, nil, func(c *refCase) string {
 		return when(c.p.MarketingLaw != nil && c.basis != consent.BasisConsent && !c.isListed(),
 			"CHANNEL_CONSENT_REQUIRED")
@@ -129,11 +133,14 @@ var refRows = []refRow{
 		}
 		return when(slices.Contains(kinds, c.p.Kind.String()) && c.p.DirectMarketing &&
 			c.p.MarketingLaw == nil &&
-			c.basis != consent.BasisConsent && c.basis != consent.BasisExistingCustomer, "CHANNEL_CONSENT_REQUIRED")
+			c.basis != consent.BasisConsent && c.basis != consent.BasisExistingCustomer,
+			"CHANNEL_CONSENT_REQUIRED")
 	}},
 	{14, nil, func(c *refCase) string {
-		fit := c.basis == consent.BasisConsent || c.basis == consent.BasisPresumedConsent && c.business()
-		return when(c.p.Kind == event.KindPhone && c.p.DirectMarketing && c.p.MarketingLaw == nil && !fit,
+		fit := c.basis == consent.BasisConsent ||
+			c.basis == consent.BasisPresumedConsent && c.business()
+		return when(c.p.Kind == event.KindPhone && c.p.DirectMarketing && c.p.MarketingLaw == nil &&
+			!fit,
 			"CHANNEL_CONSENT_REQUIRED")
 	}},
 	{15, refConsent, func(c *refCase) string { return when(c.state() == "unknown", "NO_CONSENT") }},
@@ -190,7 +197,8 @@ var refRows = []refRow{
 	{34, []consent.Basis{consent.BasisLegalObligation}, func(c *refCase) string {
 		return when(c.p.Statute != "", "LEGAL_OBLIGATION")
 	}},
-	{35, []consent.Basis{consent.BasisVitalInterest}, func(*refCase) string { return "VITAL_INTEREST" }},
+	{35, []consent.Basis{consent.BasisVitalInterest},
+		func(*refCase) string { return "VITAL_INTEREST" }},
 	{35, []consent.Basis{consent.BasisPublicTask}, func(*refCase) string { return "PUBLIC_TASK" }},
 	{30, []consent.Basis{consent.BasisPresumedConsent}, func(c *refCase) string {
 		return when(c.p.Kind == event.KindPhone && c.business() && c.p.PresumedGrounds != "" &&
@@ -216,7 +224,9 @@ type refDecision struct {
 }
 
 // refDecide is the reference implementation of Decide. It evaluates the decision table row by row.
-func refDecide(p *policy.Permission, history []event.Event, q Question, now consent.Time) refDecision {
+func refDecide(
+	p *policy.Permission, history []event.Event, q Question, now consent.Time,
+) refDecision {
 	c := &refCase{refFacts: refFold(p, history), p: p, q: q, now: now, history: history}
 	c.grant = c.effectiveGrant()
 	if reason := c.commonReason(); reason != "" {
@@ -266,8 +276,9 @@ var (
 
 // forbidsAsking reports whether the person has an opt-out that extends beyond this permission.
 func (c *refCase) forbidsAsking() bool {
-	return c.blockedBy != "" || c.marketingReason(consent.BasisConsent) != "" || slices.ContainsFunc(
-		[]string{"withdrawn", "refused", "objected to processing"}, c.refusedElsewhere)
+	return c.blockedBy != "" || c.marketingReason(consent.BasisConsent) != "" ||
+		slices.ContainsFunc(
+			[]string{"withdrawn", "refused", "objected to processing"}, c.refusedElsewhere)
 }
 
 // allowsWithoutOptOuts reports whether the rows after row 7 allow a basis.
@@ -401,7 +412,9 @@ func refObligations(p *policy.Permission, basis consent.Basis) string {
 	if p.Kind == event.KindPhone || p.DormantAfter != 0 || p.Once {
 		o = append(o, "LOG_USE")
 	}
-	messages := []event.ChannelKind{event.KindEmail, event.KindSMS, event.KindMessenger, event.KindFax, event.KindAutocall}
+	messages := []event.ChannelKind{
+		event.KindEmail, event.KindSMS, event.KindMessenger, event.KindFax, event.KindAutocall,
+	}
 	isMessage := slices.Contains(messages, p.Kind) || p.Kind == event.KindPush && !p.PushIsNoMail
 	if basis == consent.BasisExistingCustomer ||
 		basis == consent.BasisLegitimateInterest && p.DirectMarketing && isMessage {
@@ -424,7 +437,8 @@ func (c *refCase) isListed() bool {
 	_, known := c.answers["business"]
 	wasErased := c.times["erased"] != 0
 	isBusiness := c.answers["business"] && c.q.SubjectType == consent.Business
-	isConsumer := !c.answers["business"] && c.q.SubjectType != consent.Business && (known || !wasErased)
+	isConsumer := !c.answers["business"] && c.q.SubjectType != consent.Business &&
+		(known || !wasErased)
 	return found && (country != [2]byte{} || !wasErased) &&
 		(isBusiness || line.Consumers&(1<<c.basis) != 0) &&
 		(isConsumer || line.Businesses&(1<<c.basis) != 0)
@@ -435,16 +449,16 @@ func (c *refCase) isListed() bool {
 func (c *refCase) isCustomer() bool {
 	lately := c.p.CustomerFor == 0 || c.lastSale > 1 && (!c.p.SaleDayNeeded || !c.saleUndated) &&
 		int64(c.now-c.lastSale) < c.p.CustomerFor
-	return (c.p.Kind == event.KindEmail || c.p.MarketingLaw != nil) && c.relationship == "customer" &&
-		c.answers["sale"] &&
+	return (c.p.Kind == event.KindEmail || c.p.MarketingLaw != nil) &&
+		c.relationship == "customer" && c.answers["sale"] &&
 		c.q.SimilarGoods && c.answers["opt-out"] && lately
 }
 
 // marketingReason evaluates rows 4 and 6 for a policy that doesn't declare whether the purpose is
 // marketing.
 func (c *refCase) marketingReason(basis consent.Basis) string {
-	if !c.p.MayBeMarketing || basis == consent.BasisContract || basis == consent.BasisLegalObligation ||
-		basis == consent.BasisVitalInterest ||
+	if !c.p.MayBeMarketing || basis == consent.BasisContract ||
+		basis == consent.BasisLegalObligation || basis == consent.BasisVitalInterest ||
 		basis == consent.BasisPublicTask {
 		return ""
 	}
@@ -482,7 +496,8 @@ func (c *refCase) override(applies, overridden bool, reason string) string {
 // denialApplies reports whether an opt-out for the permission applies to the current basis. For
 // marketing without consent, opt-outs from other marketing apply too.
 func (c *refCase) denialApplies(denial, lift string) bool {
-	if slices.Contains([]consent.Basis{consent.BasisExistingCustomer, consent.BasisLegitimateInterest,
+	if slices.Contains([]consent.Basis{consent.BasisExistingCustomer,
+		consent.BasisLegitimateInterest,
 		consent.BasisPresumedConsent}, c.basis) && c.refusedElsewhere(denial) {
 		return true
 	}
@@ -583,8 +598,8 @@ func (c *refCase) erasedForGood() bool {
 			c.allows(event.RelationshipCustomer) || c.relationship == "former customer" &&
 			c.allows(event.RelationshipFormerCustomer)) ||
 		c.lists(consent.BasisPresumedConsent) && c.answers["business"]
-	rests := c.lists(consent.BasisConsent) && c.grant != nil && (!c.p.ProofRequired || c.grant.proven()) ||
-		c.lists(consent.BasisContract) && c.answers["contract"] ||
+	rests := c.lists(consent.BasisConsent) && c.grant != nil && (!c.p.ProofRequired ||
+		c.grant.proven()) || c.lists(consent.BasisContract) && c.answers["contract"] ||
 		bought && c.lastSale > c.times["erased"]
 	return c.times["erased"] != 0 && !rests
 }

@@ -16,15 +16,16 @@ import (
 // reports the affected people instead.
 func TestRestoreNeverAllows(t *testing.T) {
 	kinds := []event.Kind{
-		event.AttributesSet, event.AttributesSet, event.AttributesSet, event.Used, event.Requested, event.Withdrawn, event.Objected,
-		event.ObjectionLifted,
+		event.AttributesSet, event.AttributesSet, event.AttributesSet, event.Used, event.Requested,
+		event.Withdrawn, event.Objected, event.ObjectionLifted,
 	}
 	testrapid.Check(t, func(t *rapid.T) {
 		for range 5 * historiesPerCheck {
 			s := drawScenario(t)
 			cut := rapid.IntRange(0, len(s.history)).Draw(t, "events in the backup")
 			for i, e := range s.history[cut:] {
-				if e.Kind == event.Granted || e.Kind == event.Confirmed || e.Kind == event.EvidenceAdded {
+				if e.Kind == event.Granted || e.Kind == event.Confirmed ||
+					e.Kind == event.EvidenceAdded {
 					s.history[cut+i] = drawScenarioEvent(t, s.p, kinds, e.OccurredAt)
 				}
 			}

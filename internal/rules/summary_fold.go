@@ -227,7 +227,9 @@ func replaysContent(e *event.Event, entry SummaryEntry) bool {
 }
 
 // effectOfReplay returns the effect of an exact replay whose original occurred at originalAt.
-func (c *FoldContext) effectOfReplay(r Record, ev event.Event, originalAt consent.Time) event.Effect {
+func (c *FoldContext) effectOfReplay(
+	r Record, ev event.Event, originalAt consent.Time,
+) event.Effect {
 	ev.OccurredAt = originalAt
 	return c.exactReplayEffect(r, []event.Event{ev}, 0)
 }
@@ -323,7 +325,9 @@ func hasUnclearOriginal(ev *event.Event, key *SummaryKey, entry SummaryEntry) bo
 }
 
 // isNoOpReplay reports whether a replayed consent is guaranteed to be a no-op.
-func isNoOpReplay(r Record, ev *event.Event, originalAt consent.Time, eventsAt func(consent.Time) []event.Event) bool {
+func isNoOpReplay(
+	r Record, ev *event.Event, originalAt consent.Time, eventsAt func(consent.Time) []event.Event,
+) bool {
 	switch {
 	case originalAt <= max(r.ErasedAt(), r.ReassignedAt()):
 		// The original was never applied, or was removed by an erasure or reassignment.
@@ -381,7 +385,8 @@ func (c *FoldContext) hasErased(ev *event.Event) bool {
 	// Also report a match if the submission's short hash collides with an erased submission's.
 	hash := SubmissionHash(ev)
 	hasSameHash := func(erased ErasedSubmission) bool { return erased.Hash == hash }
-	return hash != 0 && c.ErasedSubmissions != nil && slices.ContainsFunc(c.ErasedSubmissions(), hasSameHash)
+	return hash != 0 && c.ErasedSubmissions != nil &&
+		slices.ContainsFunc(c.ErasedSubmissions(), hasSameHash)
 }
 
 // loadFromSummary restores the submission and reference state for the given keys, as if the whole
@@ -411,7 +416,8 @@ func (f *foldState) loadFromSummary(named []SummaryKey, summary map[SummaryKey]S
 // foldOutOfOrder implements FoldWithSummary for an out-of-order event. It applies a blocking event
 // or use directly to the record if the order doesn't matter.
 func foldOutOfOrder(
-	r Record, ev event.Event, c FoldContext, summary map[SummaryKey]SummaryEntry, sameTime []event.Event,
+	r Record, ev event.Event, c FoldContext, summary map[SummaryKey]SummaryEntry,
+	sameTime []event.Event,
 ) (next Record, effect event.Effect, originalAt consent.Time, isEnough bool) {
 	// The history is needed if the event has no explicit time, or if an erasure or retraction may
 	// apply to it.

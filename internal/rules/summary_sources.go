@@ -71,7 +71,9 @@ func dependentKeys(e *event.Event) (keys []SummaryKey) {
 
 // changesLaterEvents reports whether an out-of-order event precedes one that depends on it (see
 // dependentKeys).
-func (c *FoldContext) changesLaterEvents(ev *event.Event, summary map[SummaryKey]SummaryEntry) bool {
+func (c *FoldContext) changesLaterEvents(
+	ev *event.Event, summary map[SummaryKey]SummaryEntry,
+) bool {
 	isLater := func(key SummaryKey) bool { return summary[key].At >= ev.OccurredAt }
 	return slices.ContainsFunc(dependentKeys(ev), isLater)
 }
@@ -136,7 +138,8 @@ func updateSourceEntries(e *event.Event, summary map[SummaryKey]SummaryEntry, is
 // exactly repeats a revocation, liftedAt is that revocation's time. If isEnough is false, the
 // caller must read the full history instead.
 func (c *FoldContext) sourceReplayFromSummary(
-	r Record, ev *event.Event, summary map[SummaryKey]SummaryEntry, eventsAt func(consent.Time) []event.Event,
+	r Record, ev *event.Event, summary map[SummaryKey]SummaryEntry,
+	eventsAt func(consent.Time) []event.Event,
 ) (found *attributeReplay, liftedAt consent.Time, isEnough bool) {
 	isProof := ev.Kind == event.EvidenceAdded && ev.LacksTime()
 	mayBeReplay := isProof || mayReplaySource(ev)

@@ -37,11 +37,12 @@ func TestSummaryFoldsLikeHistory(t *testing.T) {
 			}
 			got, effect, recorded, isEnough := before, event.Effect(0), consent.Time(0), false
 			if known != nil {
-				got, effect, recorded, isEnough = FoldWithSummary(before, e, l.c, known, func(at consent.Time) []event.Event {
-					return slices.DeleteFunc(slices.Clone(history), func(h event.Event) bool {
-						return h.OccurredAt != at
+				got, effect, recorded, isEnough = FoldWithSummary(before, e, l.c, known,
+					func(at consent.Time) []event.Event {
+						return slices.DeleteFunc(slices.Clone(history), func(h event.Event) bool {
+							return h.OccurredAt != at
+						})
 					})
-				})
 			}
 			l.write(e)
 			if !isEnough {
@@ -101,15 +102,20 @@ func drawReplay(t *rapid.T, history []event.Event, at consent.Time) event.Event 
 	case 5:
 		if len(history) > 0 {
 			of := rapid.SampledFrom(history).Draw(t, "beside")
-			if e.OccurredAt = of.OccurredAt; of.Kind == event.Used || of.IsDenial() && of.Kind != event.Retracted {
+			if e.OccurredAt = of.OccurredAt; of.Kind == event.Used ||
+				of.IsDenial() && of.Kind != event.Retracted {
 				e = of
 			}
 		}
 	}
 	if rapid.IntRange(0, 5).Draw(t, "plain and late") == 0 {
-		kind := rapid.SampledFrom([]event.Kind{event.Withdrawn, event.Withdrawn, event.Objected, event.Refused, event.Used}).Draw(t, "plain")
-		e = event.Event{Kind: kind, OccurredAt: consent.Time(rapid.IntRange(1, int(at)).Draw(t, "at")),
-			Scope: event.Scope{Permissions: []string{"newsletter/email"}}}
+		kind := rapid.SampledFrom([]event.Kind{
+			event.Withdrawn, event.Withdrawn, event.Objected, event.Refused, event.Used,
+		}).Draw(t, "plain")
+		e = event.Event{
+			Kind: kind, OccurredAt: consent.Time(rapid.IntRange(1, int(at)).Draw(t, "at")),
+			Scope: event.Scope{Permissions: []string{"newsletter/email"}},
+		}
 		if kind == event.Used && rapid.Bool().Draw(t, "plain and dormant") {
 			e.Dormant = e.Scope.Permissions
 		}
@@ -122,7 +128,10 @@ func drawReplay(t *rapid.T, history []event.Event, at consent.Time) event.Event 
 	}
 	if rapid.IntRange(0, 30).Draw(t, "retract") == 0 && len(history) > 0 {
 		of := rapid.SampledFrom(history).Draw(t, "retracted")
-		e = event.Event{Kind: event.Retracted, OccurredAt: at, Retraction: event.Retraction{Of: of.ID(), Reason: "r", Author: "a"}}
+		e = event.Event{
+			Kind: event.Retracted, OccurredAt: at,
+			Retraction: event.Retraction{Of: of.ID(), Reason: "r", Author: "a"},
+		}
 	}
 	return e
 }

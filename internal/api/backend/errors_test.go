@@ -19,7 +19,9 @@ func TestRequestTimeError(t *testing.T) {
 	}{
 		{
 			"a caller that is ahead",
-			RequestTimeError{Err: consent.ErrRequestFuture, Made: now + 2*requestWindow, Agreed: true},
+			RequestTimeError{
+				Err: consent.ErrRequestFuture, Made: now + 2*requestWindow, Agreed: true,
+			},
 			"correct the caller's clock, which is ahead",
 		},
 		{
@@ -29,7 +31,9 @@ func TestRequestTimeError(t *testing.T) {
 		},
 		{
 			"an old id, or a caller that is behind",
-			RequestTimeError{Err: consent.ErrRequestExpired, Made: now - 2*requestWindow, Agreed: true},
+			RequestTimeError{
+				Err: consent.ErrRequestExpired, Made: now - 2*requestWindow, Agreed: true,
+			},
 			"the caller's clock is behind",
 		},
 		{

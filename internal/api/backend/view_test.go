@@ -89,7 +89,8 @@ func TestViewInterval(t *testing.T) {
 		want   rules.Interval
 	}{
 		{"alone", nil, at - hour, now, rules.Interval{Earliest: at, Latest: at}},
-		{"alone, behind the newest stamp", nil, at + hour, now, rules.Interval{Earliest: at, Latest: at + hour}},
+		{"alone, behind the newest stamp", nil, at + hour, now,
+			rules.Interval{Earliest: at, Latest: at + hour}},
 		{"alone, a day behind the newest stamp", nil, at + 24*hour, now,
 			rules.Interval{Earliest: at, Latest: at + 24*hour}},
 		{"alone, and the newest stamp can't be right", nil, at + 24*hour + 1,

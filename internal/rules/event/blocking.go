@@ -9,8 +9,8 @@ import "slices"
 // other than customer. The Go SDK uses the same definition to timestamp attributes. The state
 // machine doesn't use it, and rejects all attributes during a restore.
 
-// BlockingPart returns a blocking event unchanged, and any other event with only its blocking attributes.
-// found is false if nothing in the event blocks.
+// BlockingPart returns a blocking event unchanged, and any other event with only its blocking
+// attributes. found is false if nothing in the event blocks.
 func BlockingPart(ev Event) (part Event, found bool) {
 	if ev.Kind != AttributesSet {
 		return ev, ev.IsDenial()
@@ -20,7 +20,8 @@ func BlockingPart(ev Event) (part Event, found bool) {
 	return ev, ev.Attributes != Attributes{}
 }
 
-// IsBlocking reports whether an event is entirely blocking, so that BlockingPart returns it unchanged.
+// IsBlocking reports whether an event is entirely blocking, so that BlockingPart returns it
+// unchanged.
 func IsBlocking(ev *Event) bool {
 	part, found := BlockingPart(*ev)
 	return found && part.Attributes == ev.Attributes

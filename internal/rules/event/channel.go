@@ -37,8 +37,8 @@ func (k ChannelKind) String() string {
 	return "unknown"
 }
 
-// ParseChannelKind returns the channel kind with the given name. It rejects "none", which isn't valid for
-// a channel.
+// ParseChannelKind returns the channel kind with the given name. It rejects "none", which isn't
+// valid for a channel.
 func ParseChannelKind(name string) (ChannelKind, bool) {
 	if i := slices.Index(KindNames[:], name); i > 0 {
 		return ChannelKind(i), true

@@ -146,8 +146,8 @@ type Event struct {
 	Verbatim bool
 	// Timed marks an unlink that reassigns the id to a new owner only if the id's consents were
 	// invalidated minutes before. Unlinks from earlier releases lack the flag, and have no time
-	// limit. The store sets it on every new unlink. LostReassignments also sets it on the placeholder
-	// for an unlink lost in a restore.
+	// limit. The store sets it on every new unlink. LostReassignments also sets it on the
+	// placeholder for an unlink lost in a restore.
 	Timed bool
 	// Prompt marks an Unlinked event that arrived without delay. Anew marks a Linked event that
 	// arrived while the id had no link. Together they prove that there was no link between the two

@@ -57,8 +57,8 @@ func (e *Event) IsReplayable() bool {
 // explicit time, and IsReplayable is true.
 func (e *Event) MayBeReplay() bool { return e.LacksTime() && e.IsReplayable() }
 
-// KindsToCompare returns the event kinds to look for among earlier events from e's source, to decide
-// whether e is a replay. It returns nil if replays of e don't matter, or are detected by
+// KindsToCompare returns the event kinds to look for among earlier events from e's source, to
+// decide whether e is a replay. It returns nil if replays of e don't matter, or are detected by
 // Evidence.Reference instead.
 func (e *Event) KindsToCompare() []Kind {
 	if e.IsReplayable() {

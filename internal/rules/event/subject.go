@@ -49,8 +49,8 @@ const (
 // DecodeUnlinkMode returns the mode of an unlink, given the event's list of ids.
 func DecodeUnlinkMode[T any](ids []T) UnlinkMode { return min(UnlinkMode(len(ids)), LeaveAndShare) }
 
-// EncodeUnlinkMode returns the list of linked ids to store in an unlink event: the event's own id, repeated
-// zero, one or two times depending on mode.
+// EncodeUnlinkMode returns the list of linked ids to store in an unlink event: the event's own id,
+// repeated zero, one or two times depending on mode.
 func EncodeUnlinkMode[T any](mode UnlinkMode, own T) []T {
 	if mode == Dissolve {
 		return nil

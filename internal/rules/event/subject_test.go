@@ -8,7 +8,9 @@ import (
 
 // TestUnlinkModeEncoding pins the encoding that all releases store in the ledger.
 func TestUnlinkModeEncoding(t *testing.T) {
-	stored := map[UnlinkMode][]string{Dissolve: nil, Leave: {"anna"}, LeaveAndShare: {"anna", "anna"}}
+	stored := map[UnlinkMode][]string{
+		Dissolve: nil, Leave: {"anna"}, LeaveAndShare: {"anna", "anna"},
+	}
 	for mode, ids := range stored {
 		if diff := cmp.Diff(ids, EncodeUnlinkMode(mode, "anna")); diff != "" {
 			t.Errorf("Encode(%d) mismatch (-want +got):\n%s", mode, diff)

@@ -55,7 +55,8 @@ func TestCompare(t *testing.T) {
 	_, folding := bind(t, before)
 	var records []rules.Record
 	for _, history := range [][]event.Event{
-		{eventOn(event.Granted, 1, news)}, {eventOn(event.Granted, 1, news), eventOn(event.Refused, 2, calls)},
+		{eventOn(event.Granted, 1, news)},
+		{eventOn(event.Granted, 1, news), eventOn(event.Refused, 2, calls)},
 		{eventOn(event.Refused, 2, news)},
 	} {
 		records = append(records, rules.FoldHistory(history, folding))
@@ -119,7 +120,9 @@ func TestCompare(t *testing.T) {
 // TestCompareRecords compares a record with its version from a backup taken before the withdrawal.
 func TestCompareRecords(t *testing.T) {
 	pol, folding := bind(t, "purposes: {news: {bases: [consent], channels: {email: }}}")
-	before := rules.FoldHistory([]event.Event{eventOn(event.Granted, 1, "news/email"), eventOn(event.Withdrawn, 2, "news/email")}, folding)
+	before := rules.FoldHistory([]event.Event{
+		eventOn(event.Granted, 1, "news/email"), eventOn(event.Withdrawn, 2, "news/email"),
+	}, folding)
 	after := rules.FoldHistory([]event.Event{eventOn(event.Granted, 1, "news/email")}, folding)
 	c := New(pol, pol)
 	c.Add(before, after, rules.Question{}, onDay(5))

@@ -25,7 +25,8 @@ func (p *parser) checkBases(d *draft) {
 
 	for _, b := range d.Bases {
 		faults := p.policy.table.Faults(&d.Permission, b)
-		isOnlyForMarketing := b == consent.BasisExistingCustomer || b == consent.BasisPresumedConsent
+		isOnlyForMarketing := b == consent.BasisExistingCustomer ||
+			b == consent.BasisPresumedConsent
 		if isOnlyForMarketing && !d.DirectMarketing {
 			faults = append(faults, "it only applies to direct marketing (Sec. 7 UWG): set "+
 				"direct_marketing: true, or remove the basis")

@@ -12,8 +12,9 @@ import (
 
 // TestKeysHaveRules checks that a policy key is accepted only from the rules version that added it.
 func TestKeysHaveRules(t *testing.T) {
-	for by, known := range map[version.Rules]bool{version.FirstRules: false, version.SecondRules: true,
-		version.SecondRules + 1: true} {
+	for by, known := range map[version.Rules]bool{
+		version.FirstRules: false, version.SecondRules: true, version.SecondRules + 1: true,
+	} {
 		p := parser{rules: by}
 		root, _ := p.Root([]byte("old: 1\nadded: 1\n"))
 		read := 0

@@ -110,7 +110,9 @@ func (p *parser) marketingLine(n node, kind event.ChannelKind) (line MarketingLi
 }
 
 // advertisingBasis parses a basis, and validates it for the channel kind and recipient type.
-func (p *parser) advertisingBasis(item node, kind event.ChannelKind, recipient consent.SubjectType) (consent.Basis, bool) {
+func (p *parser) advertisingBasis(
+	item node, kind event.ChannelKind, recipient consent.SubjectType,
+) (consent.Basis, bool) {
 	basis, isKnown := consent.ParseBasis(item.Value)
 	switch {
 	case !isKnown:
@@ -122,7 +124,8 @@ func (p *parser) advertisingBasis(item node, kind event.ChannelKind, recipient c
 		// stop the ads.
 		p.Add(item, "%s isn't a basis for advertising: use one of %s", basis,
 			join(advertisingBases))
-	case basis == consent.BasisPresumedConsent && (kind != event.KindPhone || recipient != consent.Business):
+	case basis == consent.BasisPresumedConsent &&
+		(kind != event.KindPhone || recipient != consent.Business):
 		p.Add(item, "presumed_consent only applies to calls to businesses: remove it here")
 	default:
 		return basis, true

@@ -177,7 +177,8 @@ func (p *parser) topLevel(root node) (sections map[string]node) {
 	p.addKeysSince(version.SecondRules, known, keys{"tcf": later})
 	p.addKeysSince(version.ThirdRules, known, keys{marketingKey: later})
 	p.addKeysSince(version.FifthRules, known, p.dataTexts(&p.defaults))
-	p.addKeysSince(version.SixthRules, known, keys{"controller": into(&p.policy.Controller, p.texts)})
+	p.addKeysSince(version.SixthRules, known,
+		keys{"controller": into(&p.policy.Controller, p.texts)})
 
 	p.Object(root, known)
 	return sections

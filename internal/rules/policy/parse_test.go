@@ -21,8 +21,12 @@ import (
 
 // defaultPermission returns a permission with the given bases and default values for all other
 // settings.
-func defaultPermission(name string, kind event.ChannelKind, bases ...consent.Basis) policy.Permission {
-	p := policy.Permission{Name: name, Kind: kind, Bases: bases, ProofRequired: true, AgeOfConsent: 16}
+func defaultPermission(
+	name string, kind event.ChannelKind, bases ...consent.Basis,
+) policy.Permission {
+	p := policy.Permission{
+		Name: name, Kind: kind, Bases: bases, ProofRequired: true, AgeOfConsent: 16,
+	}
 	p.Purpose, p.Channel = event.SplitPermission(name)
 	return p
 }
@@ -35,13 +39,16 @@ func TestPolicyKeys(t *testing.T) {
 		want           policy.Permission
 		set            func(p *policy.Permission)
 	}{
-		{"nothing", "a: {bases: [consent]}", defaultPermission("a", event.KindNone, consent.BasisConsent),
+		{"nothing", "a: {bases: [consent]}",
+			defaultPermission("a", event.KindNone, consent.BasisConsent),
 			func(*policy.Permission) {}},
 		{"description", "a: {bases: [consent], description: for people}",
-			defaultPermission("a", event.KindNone, consent.BasisConsent), func(*policy.Permission) {}},
+			defaultPermission("a", event.KindNone, consent.BasisConsent),
+			func(*policy.Permission) {}},
 		{"bases in their order", "a: {bases: [consent, vital_interest, public_task, " +
 			"legitimate_interest]}",
-			defaultPermission("a", event.KindNone, consent.BasisConsent, consent.BasisVitalInterest, consent.BasisPublicTask,
+			defaultPermission("a", event.KindNone, consent.BasisConsent, consent.BasisVitalInterest,
+				consent.BasisPublicTask,
 				consent.BasisLegitimateInterest), func(*policy.Permission) {}},
 		{"direct_marketing", "a: {bases: [consent], direct_marketing: true, channels: {email: }}",
 			defaultPermission("a/email", event.KindEmail, consent.BasisConsent),
@@ -52,20 +59,25 @@ func TestPolicyKeys(t *testing.T) {
 		{"profiled_ads_online", "a: {bases: [consent], profiling_for_marketing: true, " +
 			"profiled_ads_online: true}",
 			defaultPermission("a", event.KindNone, consent.BasisConsent),
-			func(p *policy.Permission) { p.ProfilingForMarketing, p.ProfiledAdsOnline = true, true }},
+			func(p *policy.Permission) {
+				p.ProfilingForMarketing, p.ProfiledAdsOnline = true, true
+			}},
 		{"special_category", "a: {bases: [consent], special_category: true}",
 			defaultPermission("a", event.KindNone, consent.BasisConsent),
 			func(p *policy.Permission) { p.SpecialCategory = true }},
 		{"article_9_grounds", "a: {bases: [vital_interest], special_category: true, " +
 			"article_9_grounds: {vital_interest: Art. 9(2)(c)}}",
-			defaultPermission("a", event.KindNone, consent.BasisVitalInterest), func(p *policy.Permission) {
+			defaultPermission("a", event.KindNone, consent.BasisVitalInterest),
+			func(p *policy.Permission) {
 				p.SpecialCategory = true
 				p.Article9Ground[consent.BasisVitalInterest] = "Art. 9(2)(c)"
 			}},
 		{"significant_decision", "a: {bases: [consent, contract], significant_decision: true, " +
 			"necessary_for_contract: true}",
 			defaultPermission("a", event.KindNone, consent.BasisConsent, consent.BasisContract),
-			func(p *policy.Permission) { p.SignificantDecision, p.NecessaryForContract = true, true }},
+			func(p *policy.Permission) {
+				p.SignificantDecision, p.NecessaryForContract = true, true
+			}},
 		{"terminal_equipment, strictly_necessary",
 			"a: {bases: [contract], terminal_equipment: true, strictly_necessary: true, " +
 				"necessary_for_contract: true, channels: {app: }}",
@@ -86,7 +98,9 @@ func TestPolicyKeys(t *testing.T) {
 		{"ask_again_after, keep_proof_for", "a: {bases: [consent], ask_again_after: 6mo, " +
 			"keep_proof_for: 3y}",
 			defaultPermission("a", event.KindNone, consent.BasisConsent),
-			func(p *policy.Permission) { p.AskAgainAfter, p.KeepProofFor = 180*24*hours, 3*365*24*hours }},
+			func(p *policy.Permission) {
+				p.AskAgainAfter, p.KeepProofFor = 180*24*hours, 3*365*24*hours
+			}},
 		{"no proof kept", "a: {bases: [consent], keep_proof_for: none}",
 			defaultPermission("a", event.KindNone, consent.BasisConsent),
 			func(p *policy.Permission) { p.KeepProofFor = policy.ProofNotKept }},
@@ -94,13 +108,15 @@ func TestPolicyKeys(t *testing.T) {
 			"public_description: Offers}",
 			defaultPermission("a", event.KindNone, consent.BasisConsent),
 			func(p *policy.Permission) {
-				p.Titles, p.Descriptions = policy.Texts{"de": "Neues", "en-gb": "News"}, policy.Texts{"": "Offers"}
+				p.Titles, p.Descriptions = policy.Texts{"de": "Neues", "en-gb": "News"},
+					policy.Texts{"": "Offers"}
 			}},
 		{"recipients, storage_period, origin", "a: {bases: [consent], recipients: {de: Druckerei}, " +
 			"storage_period: '3 years', origin: You}",
 			defaultPermission("a", event.KindNone, consent.BasisConsent),
 			func(p *policy.Permission) {
-				p.Recipients, p.StoragePeriods = policy.Texts{"de": "Druckerei"}, policy.Texts{"": "3 years"}
+				p.Recipients, p.StoragePeriods = policy.Texts{"de": "Druckerei"},
+					policy.Texts{"": "3 years"}
 				p.Origins = policy.Texts{"": "You"}
 			}},
 		{"proof_required", "a: {bases: [consent], proof_required: false}",
@@ -217,8 +233,8 @@ func TestPolicyDurations(t *testing.T) {
 		"", "1", "d", "1m", "1s", "1 d", "1D", "1.5d", "-1d", "+1d", "0d", "0x1d", "1d2h", "36501d",
 		"99999999999999999999y", "4294967295y", "None",
 	} {
-		if _, err := rules.ParsePolicy([]byte("purposes: {a: {bases: [consent], expires_after: '" + text +
-			"'}}")); err == nil {
+		if _, err := rules.ParsePolicy([]byte("purposes: {a: {bases: [consent], expires_after: '" +
+			text + "'}}")); err == nil {
 			t.Errorf("ParsePolicy(expires_after: %q) succeeded, want an error", text)
 		}
 	}
@@ -243,22 +259,27 @@ func TestShopPolicy(t *testing.T) {
 			"en": "Storage of orders and letters", "de": "Aufbewahrung von Bestellungen und Briefen",
 		},
 	}
-	permission := func(purpose, channel string, kind event.ChannelKind, bases ...consent.Basis) policy.Permission {
+	permission := func(
+		purpose, channel string, kind event.ChannelKind, bases ...consent.Basis,
+	) policy.Permission {
 		name := purpose
 		if channel != "" {
 			name += "/" + channel
 		}
 		return policy.Permission{
 			Name: name, Purpose: purpose, Channel: channel, Kind: kind, Bases: bases,
-			Titles: titles[purpose], Recipients: policy.Texts{"en": "our mailing service", "de": "unser Versanddienst"},
+			Titles:     titles[purpose],
+			Recipients: policy.Texts{"en": "our mailing service", "de": "unser Versanddienst"},
 			StoragePeriods: policy.Texts{
 				"en": "three years after your last order", "de": "drei Jahre nach der letzten Bestellung",
 			},
-			Origins: policy.Texts{"en": "from you", "de": "von Ihnen"}, ProofRequired: true, NoticeCurrent: 3, NoticeMin: 2, AgeOfConsent: 16,
+			Origins: policy.Texts{"en": "from you", "de": "von Ihnen"}, ProofRequired: true,
+			NoticeCurrent: 3, NoticeMin: 2, AgeOfConsent: 16,
 			AgeByCountry: ages,
 		}
 	}
-	email := permission("newsletter", "email", event.KindEmail, consent.BasisConsent, consent.BasisExistingCustomer)
+	email := permission("newsletter", "email", event.KindEmail, consent.BasisConsent,
+		consent.BasisExistingCustomer)
 	email.DirectMarketing, email.DoubleOptIn = true, true
 	post := permission("newsletter", "post", event.KindPost, consent.BasisLegitimateInterest)
 	post.DirectMarketing, post.NoticeAtCollect = true, true
@@ -275,7 +296,8 @@ func TestShopPolicy(t *testing.T) {
 			want = append(want, p)
 		}
 	}
-	crm := permission("crm_storage", "", event.KindNone, consent.BasisContract, consent.BasisLegalObligation)
+	crm := permission("crm_storage", "", event.KindNone, consent.BasisContract,
+		consent.BasisLegalObligation)
 	crm.NecessaryForContract, crm.Statute = true, "Sec. 147 AO, Sec. 257 HGB"
 	crm.ErasureExemption, crm.RestrictionExemption = "legal_obligation", "storage"
 	want = append(want, crm)

@@ -168,7 +168,8 @@ func CarriesMarketing(b consent.Basis) bool { return b == consent.BasisConsent |
 
 // Advertises reports whether a basis can allow direct marketing without consent.
 func Advertises(b consent.Basis) bool {
-	return b == consent.BasisExistingCustomer || b == consent.BasisLegitimateInterest || b == consent.BasisPresumedConsent
+	return b == consent.BasisExistingCustomer || b == consent.BasisLegitimateInterest ||
+		b == consent.BasisPresumedConsent
 }
 
 // IsSubjectToOptOut reports whether a person's opt-out can rule out a basis.

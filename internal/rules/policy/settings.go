@@ -197,7 +197,8 @@ func (p *parser) settings(d *draft) keys {
 	p.addKeysSince(version.FifthRules, known, keys{
 		"confirm_by_reference": into(&d.ConfirmByReference, p.Boolean),
 	})
-	p.addKeysSince(version.EighthRules, known, keys{"forget_after": into(&d.ForgetAfter, p.Duration)})
+	p.addKeysSince(version.EighthRules, known,
+		keys{"forget_after": into(&d.ForgetAfter, p.Duration)})
 	return known.Noting(d.set)
 }
 

@@ -60,13 +60,15 @@ func TestDeviceWithoutTCF(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			p, a := newPolicy(t, tt.registration+devicePurposes), Decode(&tt.r)
 			for name, want := range map[string]rules.SignalKind{
-				"recommendations": tt.want, "basket": rules.SignalNone, "newsletter": rules.SignalNone,
+				"recommendations": tt.want, "basket": rules.SignalNone,
+				"newsletter": rules.SignalNone,
 			} {
 				permission := p.Permission(name)
 				if got := a.For(p, permission, june2026).Kind; got != want {
 					t.Errorf("For(%s).Kind = %d, want %d", name, got, want)
 				}
-				if ignored := a.Ignored(p, permission); (ignored != 0) != (want == rules.SignalNone) {
+				if ignored := a.Ignored(p,
+					permission); (ignored != 0) != (want == rules.SignalNone) {
 					t.Errorf("Ignored(%s) with signal kind %d = %q, want nonzero if and only if "+
 						"the kind is SignalNone", name, want, ignored)
 				}
