@@ -35,8 +35,8 @@ func TestMayAskFrom(t *testing.T) {
 			eventOn(event.Requested, 5, permission)}, 0},
 	} {
 		p := boundPermission(genContext.Names, permission)
-		p.Bases, p.DirectMarketing, p.AskAgainAfter = []consent.Basis{consent.BasisConsent},
-			true, int64(term)
+		p.Bases = []consent.Basis{consent.BasisConsent}
+		p.DirectMarketing, p.AskAgainAfter = true, int64(term)
 		r := FoldHistory(tt.history, genContext)
 		d := Decide(p, r, Question{}, now)
 		if got := MayAskFrom(p, r, d, now); got != tt.want {

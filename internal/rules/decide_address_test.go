@@ -177,8 +177,8 @@ func TestOptOutOutlivesItsChannel(t *testing.T) {
 	const tips = "tips: {bases: [%s], assessment: a, notice_at_collection: true"
 	const interest, both = "legitimate_interest", "consent, legitimate_interest"
 	const site = "channels: {site: }"
-	objected, withdrawn := eventOn(event.Objected, 2, "tips/web"), eventOn(event.Withdrawn,
-		2, "tips/web")
+	objected := eventOn(event.Objected, 2, "tips/web")
+	withdrawn := eventOn(event.Withdrawn, 2, "tips/web")
 	profiling, lifted := objected, eventOn(event.ObjectionLifted, 3, "tips/web")
 	profiling.Objection = event.ObjectionProfiling
 	over := func(channel string) event.Event {

@@ -448,8 +448,8 @@ func TestKindsThatNeedConsent(t *testing.T) {
 				Bases: []consent.Basis{consent.BasisVitalInterest}}
 			want := slices.Contains(mail, kind) && (kind != event.KindPush || !noMail) ||
 				kind == event.KindPhone
-			got := Decide(&p, nil, Question{},
-				onDay(1)).Reason == consent.ReasonChannelConsentRequired
+			d := Decide(&p, nil, Question{}, onDay(1))
+			got := d.Reason == consent.ReasonChannelConsentRequired
 			if got != want {
 				t.Errorf("Decide(kind %v, PushIsNoMail=%t) requires consent = %t, want %t",
 					kind, noMail, got, want)
@@ -492,9 +492,8 @@ func TestConsentOnTheBirthday(t *testing.T) {
 		birthday - 1: consent.ReasonMinorNoGuardian} {
 		g := grantOn(2, "crm")
 		g.OccurredAt = at
-		if d := Decide(p,
-			FoldHistory([]event.Event{attributesOn(1, born(2008, 3, 3)), g}, genContext),
-			Question{}, onDay(30)); d.Reason != want {
+		r := FoldHistory([]event.Event{attributesOn(1, born(2008, 3, 3)), g}, genContext)
+		if d := Decide(p, r, Question{}, onDay(30)); d.Reason != want {
 			t.Errorf("Decide() for a consent given at %v = %v, want %v", at, d, want)
 		}
 	}

@@ -51,8 +51,8 @@ func TestMarketingLaw(t *testing.T) {
 	in := func(country string) event.Event {
 		return attributesOn(2, event.Attributes{Country: &country})
 	}
-	bought, company := attributesOn(1, customer), attributesOn(1,
-		event.Attributes{Business: &isTrue})
+	bought := attributesOn(1, customer)
+	company := attributesOn(1, event.Attributes{Business: &isTrue})
 	asBusiness := Question{SubjectType: consent.Business, SimilarGoods: true}
 	const needed = "CHANNEL_CONSENT_REQUIRED"
 	tests := []struct {

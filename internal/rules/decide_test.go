@@ -44,9 +44,9 @@ func decideCases(tb testing.TB) []decideCase {
 		objectionOn(3, event.ObjectionUnclear), liftOn(5), eventOn(event.Undeliverable, 6),
 		eventOn(event.Deliverable, 7), eventOn(event.GroundsRecorded, 10),
 		grantOn(11, "newsletter/post", noProof), grantOn(12, "newsletter/email"),
-		grantOn(13, "offers/email"), eventOn(event.Withdrawn, 14, "ads"), eventOn(event.Refused, 15,
-			"health"), eventOn(event.Invalidated, 16, "mixed"), attributesOn(17, born(1980, 1, 1)),
-		attributesOn(18, contract),
+		grantOn(13, "offers/email"), eventOn(event.Withdrawn, 14, "ads"),
+		eventOn(event.Refused, 15, "health"), eventOn(event.Invalidated, 16, "mixed"),
+		attributesOn(17, born(1980, 1, 1)), attributesOn(18, contract),
 	}, w.c)
 	worst.Prepare(decisions)
 	return []decideCase{
@@ -115,8 +115,8 @@ func FuzzDecide(f *testing.F) {
 		}
 		for i := range w.policy.Permissions {
 			p := &w.policy.Permissions[i]
-			d, e := Decide(p, r, business, consent.Time(now)), Explain(p, r, business,
-				consent.Time(now))
+			d := Decide(p, r, business, consent.Time(now))
+			e := Explain(p, r, business, consent.Time(now))
 			var s BatchDecider
 			s.Reset(p, business)
 			first, second := s.Decide(r, consent.Time(now)), s.Decide(r, consent.Time(now))

@@ -17,8 +17,7 @@ func TestExplainSteps(t *testing.T) {
 	w := newFixture(t, rowsPolicy)
 	r := FoldHistory([]event.Event{
 		attributesOn(1, customer), grantOn(2, "newsletter/email", noProof),
-	},
-		w.c)
+	}, w.c)
 	e := Explain(w.permission(t, "newsletter/email"), r, similar, onDay(30))
 	var matched []Step
 	var steps, want []string
@@ -156,8 +155,9 @@ func TestExplainRemedies(t *testing.T) {
 		}},
 		{"the first of two overridden denials closes the other basis", "newsletter/email",
 			[]event.Event{
-				eventOn(event.Suppressed, 1), objectionOn(2, event.ObjectionMarketing), grantOn(3,
-					"newsletter/email", func(e *event.Event) { e.Evidence.NoticeVersion = 1 }),
+				eventOn(event.Suppressed, 1), objectionOn(2, event.ObjectionMarketing),
+				grantOn(3, "newsletter/email",
+					func(e *event.Event) { e.Evidence.NoticeVersion = 1 }),
 				eventOn(event.Confirmed, 4, "newsletter/email"),
 			}, Question{}, []string{
 				"25 consent NOTICE_OUTDATED DONT_CONTACT",

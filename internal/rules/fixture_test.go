@@ -32,9 +32,8 @@ func newFixture(tb testing.TB, document string) fixture {
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return fixture{
-		bound, FoldContext{Tenant: 1, Names: names, Index: 9, Rules: version.NewestRules},
-	}
+	c := FoldContext{Tenant: 1, Names: names, Index: 9, Rules: version.NewestRules}
+	return fixture{bound, c}
 }
 
 func (f fixture) permission(tb testing.TB, name string) *policy.Permission {
@@ -119,6 +118,9 @@ func proofOf(t consent.Time) event.Evidence {
 	return e
 }
 
+// namesPerScope is the most names that each list of a valid scope may have.
+const namesPerScope = 64
+
 const email, phone = "newsletter/email", "newsletter/phone"
 
 // emailEvent returns an event scoped to newsletter/email.
@@ -197,9 +199,8 @@ func foldContext(tb testing.TB) FoldContext {
 
 func namesOf(tb testing.TB, permissions, purposes, channels []string) *event.Names {
 	tb.Helper()
-	names, err := (*event.Names)(nil).
-		AddScope(event.Scope{Permissions: permissions, Purposes: purposes,
-			Channels: channels})
+	scope := event.Scope{Permissions: permissions, Purposes: purposes, Channels: channels}
+	names, err := (*event.Names)(nil).AddScope(scope)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -272,9 +273,11 @@ func (l *testLedger) write(e event.Event) event.Effect {
 	} else if e.OccurredAt <= l.record.ErasedAt() {
 		l.erase(&e)
 	}
-	if erased := l.record.ErasedAt(); keep && erased != 0 &&
-		(e.Kind == event.Erased || e.Kind == event.Retracted || e.Kind == event.AttributesSet &&
-			e.OccurredAt <= erased) {
+
+	erased := l.record.ErasedAt()
+	changesErasure := e.Kind == event.Erased || e.Kind == event.Retracted ||
+		e.Kind == event.AttributesSet && e.OccurredAt <= erased
+	if keep && erased != 0 && changesErasure {
 		kept := l.history[:0:0]
 		for i, fate := range ErasureEffects(l.history,
 			event.Event{Kind: event.Erased, OccurredAt: erased}, nil) {

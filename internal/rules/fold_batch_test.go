@@ -17,9 +17,7 @@ func TestFoldTogetherMatchesFoldLate(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		// Exclude erasures: when events are added one by one, only the store tracks erased forms.
 		all := slices.DeleteFunc(drawScenarioHistory(t, drawScenario(t).p),
-			func(e event.Event) bool {
-				return e.Kind == event.Erased
-			})
+			func(e event.Event) bool { return e.Kind == event.Erased })
 
 		var history, added []event.Event
 		for _, e := range all {

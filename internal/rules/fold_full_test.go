@@ -22,7 +22,7 @@ func TestUseInFullRecord(t *testing.T) {
 	r := FoldHistory([]event.Event{
 		grantOn(1, email), eventOn(event.Used, 2, email), grantOn(2, phone),
 	}, c)
-	for batch := range slices.Chunk(names, event.MaxNames) {
+	for batch := range slices.Chunk(names, namesPerScope) {
 		use := withScope(globalEvent(r.Newest()+1, event.Used), event.Scope{Permissions: batch})
 		r, _ = Fold(r, use, c)
 	}

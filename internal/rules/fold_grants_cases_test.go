@@ -52,9 +52,8 @@ func TestClickProvesDelivery(t *testing.T) {
 		}
 		return e
 	}
-	stamped, undated := func(e *event.Event) { e.Stamped = true }, func(e *event.Event) {
-		e.Undated = true
-	}
+	stamped := func(e *event.Event) { e.Stamped = true }
+	undated := func(e *event.Event) { e.Undated = true }
 	byWebForm := func(e *event.Event) { e.Evidence.Method = event.MethodWebForm }
 	ofForm := func(n int) func(*event.Event) {
 		return func(e *event.Event) { e.Evidence.Reference = proofOf(onDay(n)).Reference }
@@ -111,8 +110,8 @@ func TestInvalidConsentEndsItsForm(t *testing.T) {
 		e.Evidence.Reference = reference
 		return e
 	}
-	click, lists := withEvidence(eventOn(event.Confirmed, 2, mail),
-		event.Evidence{Reference: "forms/1"}), "lists/4"
+	const lists = "lists/4"
+	click := withEvidence(eventOn(event.Confirmed, 2, mail), event.Evidence{Reference: "forms/1"})
 	noSource := func(e *event.Event) { e.Evidence.Source = "" }
 	checkFolds(t, `
 purposes:

@@ -235,8 +235,7 @@ func TestDenialBeforeStart(t *testing.T) {
 	} {
 		history := append([]event.Event{
 			granted(1, unproven, startingAt(90)), emailEvent(18, event.Invalidated),
-		},
-			between...)
+		}, between...)
 		if d := Decide(p, FoldHistory(history, c), Question{}, 100); d.Reason != want {
 			t.Errorf("Decide() after events %+v = %v, want %s", between, d, want)
 		}
@@ -436,8 +435,9 @@ func TestDenialOfPurposeAsPermission(t *testing.T) {
 		}
 		c.Names = names
 		post := grantOn(1, "newsletter/post")
-		if d := Decide(w.permission(t, "newsletter/post"),
-			FoldHistory([]event.Event{post, denial}, c), Question{}, onDay(4)); d.Allowed {
+		byPost := FoldHistory([]event.Event{post, denial}, c)
+		if d := Decide(w.permission(t, "newsletter/post"), byPost, Question{},
+			onDay(4)); d.Allowed {
 			t.Errorf("Decide() after %v with the purpose name as its permission = %v, want DENY",
 				denial.Kind, d)
 		}

@@ -94,8 +94,8 @@ func TestGuardianRefusesAnewForAdult(t *testing.T) {
 		} {
 			l.write(e)
 		}
-		if d := Decide(p, l.record, Question{},
-			onDay(20)); d.Reason != consent.ReasonMinorNoGuardian {
+		d := Decide(p, l.record, Question{}, onDay(20))
+		if d.Reason != consent.ReasonMinorNoGuardian {
 			t.Errorf("Decide() after a refusal with a new %s = %v, want MINOR_NO_GUARDIAN",
 				name, d.Reason)
 		}
@@ -108,9 +108,8 @@ func TestGuardianRefusesAnewForAdult(t *testing.T) {
 func TestImportAfterChildsConsent(t *testing.T) {
 	const permission = "newsletter/post"
 	p := boundPermission(genContext.Names, permission)
-	p.Bases, p.ProofRequired = []consent.Basis{
-		consent.BasisConsent, consent.BasisVitalInterest,
-	}, true
+	p.Bases = []consent.Basis{consent.BasisConsent, consent.BasisVitalInterest}
+	p.ProofRequired = true
 	authorised := born(2008, 3, 10) // turns 16 on day 9
 	authorised.GuardianAuthorised = &isTrue
 	history := []event.Event{attributesOn(1, authorised), grantOn(8, permission)}

@@ -14,11 +14,8 @@ import (
 
 // drawEvent draws a valid event.
 func drawEvent(t *rapid.T, at consent.Time) event.Event {
-	e := event.Event{
-		Kind: event.Kind(rapid.IntRange(int(event.Granted), int(event.Erased)).
-			Draw(t, "kind")),
-		OccurredAt: at,
-	}
+	kind := rapid.IntRange(int(event.Granted), int(event.Erased)).Draw(t, "kind")
+	e := event.Event{Kind: event.Kind(kind), OccurredAt: at}
 	if rapid.IntRange(0, 2).Draw(t, "grant more often") == 0 {
 		e.Kind = rapid.SampledFrom([]event.Kind{
 			event.Granted, event.Confirmed, event.EvidenceAdded,
@@ -128,8 +125,7 @@ func drawAttributes(t *rapid.T) event.Attributes {
 	return event.Attributes{
 		BirthDate: rapid.Ptr(rapid.SampledFrom([]event.Date{
 			{}, dateOf(1960, 2, 29), dateOf(1965, 12, 31),
-		}),
-			true).Draw(t, "birth date"),
+		}), true).Draw(t, "birth date"),
 		Country: rapid.Ptr(rapid.SampledFrom([]string{"", "DE", "AT", "ZZ"}), true).
 			Draw(t, "country"),
 		Relationship:       event.Relationship(rapid.IntRange(0, 3).Draw(t, "relationship")),

@@ -122,8 +122,8 @@ func TestRetractionsArriveInAnyOrder(t *testing.T) {
 func TestRetractedErasure(t *testing.T) {
 	w := newFixture(t, retractionPolicy)
 	l := testLedger{c: w.c}
-	consented, erasure := grantOn(1,
-		"newsletter/email"), event.Event{Kind: event.Erased, OccurredAt: onDay(3)}
+	consented := grantOn(1, "newsletter/email")
+	erasure := event.Event{Kind: event.Erased, OccurredAt: onDay(3)}
 	for _, e := range []event.Event{
 		consented, eventOn(event.Objected, 2, "newsletter/phone"), erasure,
 	} {

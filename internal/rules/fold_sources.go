@@ -221,8 +221,8 @@ func (s *sources) originalOfAttribute(
 	ev *event.Event, field attributeField,
 ) (first original, isGone, isNamed bool) {
 	last := s.lastValue(ev, field)
-	if last >= 0 &&
-		fieldValue(&s.events[last].Attributes, field) == fieldValue(&ev.Attributes, field) {
+	value := fieldValue(&ev.Attributes, field)
+	if last >= 0 && fieldValue(&s.events[last].Attributes, field) == value {
 		return s.own(last), false, true
 	}
 

@@ -49,9 +49,9 @@ func TestConsentAfterEvents(t *testing.T) {
 		{"withdrawn before", []event.Event{emailEvent(5, event.Withdrawn), granted(10)},
 			[]event.Effect{event.Applied, event.Applied}, given(10)},
 		{"a grant from before the withdrawal",
-			[]event.Event{emailEvent(20, event.Withdrawn), granted(10)}, []event.Effect{
-				event.Applied, event.Superseded,
-			}, Consent{State: StateWithdrawn, Since: 20}},
+			[]event.Event{emailEvent(20, event.Withdrawn), granted(10)},
+			[]event.Effect{event.Applied, event.Superseded},
+			Consent{State: StateWithdrawn, Since: 20}},
 		{"everything withdrawn", []event.Event{granted(10), globalEvent(20, event.Withdrawn)},
 			[]event.Effect{event.Applied, event.Applied},
 			Consent{State: StateWithdrawn, Since: 20}},
@@ -75,9 +75,9 @@ func TestConsentAfterEvents(t *testing.T) {
 		{"pre-ticked", []event.Event{granted(10, preTicked)}, []event.Effect{event.Applied},
 			Consent{State: StateInvalidated, Since: 10}},
 		{"pre-ticked after a grant without proof",
-			[]event.Event{granted(10, unproven), granted(20, preTicked)}, []event.Effect{
-				event.Applied, event.Applied,
-			}, Consent{State: StateInvalidated, Since: 20}},
+			[]event.Event{granted(10, unproven), granted(20, preTicked)},
+			[]event.Effect{event.Applied, event.Applied},
+			Consent{State: StateInvalidated, Since: 20}},
 		{"pre-ticked after a proven grant", []event.Event{granted(10), granted(20, preTicked)},
 			[]event.Effect{event.Applied, event.Applied}, given(10)},
 		{"proven after pre-ticked", []event.Event{granted(10, preTicked), granted(20)},
@@ -319,7 +319,7 @@ func TestFullRecord(t *testing.T) {
 	c := FoldContext{Names: namesOf(t, append([]string{email, phone}, names...), nil, nil)}
 	r := FoldHistory([]event.Event{granted(1)}, c)
 	fill := func(names []string) {
-		for batch := range slices.Chunk(names, event.MaxNames) {
+		for batch := range slices.Chunk(names, namesPerScope) {
 			used := withScope(emailEvent(r.Newest()+1, event.Used), event.Scope{Permissions: batch})
 			r, _ = Fold(r, used, c)
 		}

@@ -23,8 +23,7 @@ var (
 	genKinds = map[string]event.ChannelKind{
 		"newsletter/email": event.KindEmail, "newsletter/phone": event.KindPhone,
 		"newsletter/post": event.KindPost, "ads/web": event.KindWeb, "ads/push": event.KindPush,
-		"ads/email": event.KindEmail, "ads/post": event.KindPost,
-		"crm": event.KindNone,
+		"ads/email": event.KindEmail, "ads/post": event.KindPost, "crm": event.KindNone,
 	}
 	genPermissions = []string{"newsletter/email", "newsletter/phone", "newsletter/post", "ads/web",
 		"ads/push", "ads/email", "ads/post", "crm"}
@@ -166,10 +165,11 @@ func drawPermission(t *rapid.T) *policy.Permission {
 	drawConsentTerms(t, p)
 	p.NoticeAtCollect = !oneIn(t, 6, "no notice")
 	p.Assessment = oneInText(t, 2, "assessment")
-	p.Relationships = rapid.SampledFrom([]uint8{0, 0, 1 << event.RelationshipCustomer,
+	p.Relationships = rapid.SampledFrom([]uint8{
+		0, 0, 1 << event.RelationshipCustomer,
 		1<<event.RelationshipCustomer | 1<<event.RelationshipFormerCustomer,
-		1 << event.RelationshipNone}).
-		Draw(t, "relationships")
+		1 << event.RelationshipNone,
+	}).Draw(t, "relationships")
 	p.PresumedGrounds = oneInText(t, 2, "presumed")
 	p.Statute = oneInText(t, 2, "statute")
 	p.OverridingGround = oneInText(t, 2, "overriding")
@@ -434,8 +434,8 @@ func drawLikelyAttributes(t *rapid.T) event.Attributes {
 		GuardianAuthorised: likely("guardian"), AddressFromSale: likely("sale"),
 		OptOutNoticeGiven: likely("opt-out"), ContractActive: likely("contract"),
 		Business: likely("business"),
-		Relationship: rapid.SampledFrom([]event.Relationship{0, 1, 2, 2, 2,
-			3}).Draw(t, "relationship"),
+		Relationship: rapid.SampledFrom([]event.Relationship{0, 1, 2, 2, 2, 3}).
+			Draw(t, "relationship"),
 		Country: rapid.Ptr(rapid.SampledFrom([]string{"AT", "DE", ""}), true).
 			Draw(t, "country"),
 	}
@@ -449,8 +449,7 @@ func drawLikelyAttributes(t *rapid.T) event.Attributes {
 	if oneIn(t, 4, "last sale") {
 		sale := rapid.SampledFrom([]event.Date{
 			{}, dateOf(2024, 2, 20), dateOf(2024, 3, 5), dateOf(2024, 3, 18),
-		}).
-			Draw(t, "last sale")
+		}).Draw(t, "last sale")
 		a.LastSale = &sale
 	}
 	return a

@@ -18,9 +18,8 @@ func TestLearnedLater(t *testing.T) {
 		}
 	}
 	born := event.Attributes{BirthDate: new(dateOf(2014, 5, 3)), ContractActive: new(true)}
-	yes, no := event.Attributes{GuardianAuthorised: new(true)}, event.Attributes{
-		GuardianAuthorised: new(false),
-	}
+	yes := event.Attributes{GuardianAuthorised: new(true)}
+	no := event.Attributes{GuardianAuthorised: new(false)}
 	in := func(country string) event.Attributes { return event.Attributes{Country: &country} }
 	mistake := fact(1, born)
 	for _, tt := range []struct {

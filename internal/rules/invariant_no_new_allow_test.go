@@ -158,8 +158,7 @@ var openings = map[string]func(*rapid.T, scenario, *openPerson) any{
 		if proofFlags(&e.Evidence) == grantProof { // another system sends different evidence
 			e.Evidence.Method = rapid.SampledFrom([]event.Method{
 				event.MethodWebForm, event.MethodApp, event.MethodPaper,
-			}).
-				Draw(t, "method")
+			}).Draw(t, "method")
 			e.Evidence.Source = rapid.SampledFrom([]string{"shop", "crm"}).Draw(t, "source")
 			e.Evidence.NoticeVersion = rapid.Uint32Range(0, 6).Draw(t, "notice again")
 			e.Terms.ValidFrom, e.Terms.ExpiresAt = 0, 0
@@ -201,8 +200,8 @@ var openings = map[string]func(*rapid.T, scenario, *openPerson) any{
 		return e
 	},
 	"erase": func(t *rapid.T, s scenario, o *openPerson) any {
-		e, under := event.Event{Kind: event.Erased, OccurredAt: o.now}, rapid.IntRange(0, 2).
-			Draw(t, "under")
+		e := event.Event{Kind: event.Erased, OccurredAt: o.now}
+		under := rapid.IntRange(0, 2).Draw(t, "under")
 		born := o.ids[under].record.BirthDate()
 		for _, other := range o.ids {
 			if date := other.record.BirthDate(); date != born && date != (event.Date{}) &&

@@ -27,9 +27,8 @@ func TestFootprint(t *testing.T) {
 	const news = "news/email"
 	f := newFixture(t, footprintPolicy)
 	tenant := &policy.Tenant{Names: f.c.Names, Policy: f.policy}
-	newsIDs, adsIDs := []event.NameID{f.permission(t, news).ID}, []event.NameID{
-		f.permission(t, "ads").ID,
-	}
+	newsIDs := []event.NameID{f.permission(t, news).ID}
+	adsIDs := []event.NameID{f.permission(t, "ads").ID}
 
 	consent, ofString := grantOn(1, news), grantOn(1, "ads", endsAsString)
 	forms := []uint16{SubmissionHash(&consent)}
@@ -112,8 +111,8 @@ func TestFootprint(t *testing.T) {
 					isComplete, c.want != nil, got)
 			}
 
-			got.Consents, got.Submissions = slices.Compact(got.Consents),
-				slices.Compact(got.Submissions)
+			got.Consents = slices.Compact(got.Consents)
+			got.Submissions = slices.Compact(got.Submissions)
 			if diff := cmp.Diff(c.want, &got, cmpopts.EquateEmpty()); isComplete && diff != "" {
 				t.Errorf("Footprint() mismatch (-want +got):\n%s", diff)
 			}

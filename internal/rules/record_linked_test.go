@@ -277,9 +277,8 @@ func TestMergeOfOldFacts(t *testing.T) {
 	}
 	erasure := fold(event.Event{Kind: event.Erased, OccurredAt: second})
 	interested := *p
-	interested.Bases, interested.NoticeAtCollect = []consent.Basis{
-		consent.BasisLegitimateInterest,
-	}, true
+	interested.Bases = []consent.Basis{consent.BasisLegitimateInterest}
+	interested.NoticeAtCollect = true
 	interested.Assessment, interested.Relationships = "LIA", 1<<event.RelationshipCustomer
 	for _, merged := range merge(customer, newer) {
 		now := third + 1

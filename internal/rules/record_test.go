@@ -218,9 +218,8 @@ func TestValidateRejects(t *testing.T) {
 		c.Names.ID(event.PermissionName, "ads/email"))
 	requested += facts
 	// Under FourthRules, later grants never have narrower terms.
-	old := newFoldState(
-		FoldHistory([]event.Event{granted(10, until(90)), granted(20, unproven, until(95))}, c), 0,
-		c)
+	twoEnds := []event.Event{granted(10, until(90)), granted(20, unproven, until(95))}
+	old := newFoldState(FoldHistory(twoEnds, c), 0, c)
 	id := old.record.grant(0).permission
 	list := old.record.limitedGrants(nil, id)
 	for i := range list {

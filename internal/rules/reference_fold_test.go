@@ -110,8 +110,7 @@ func refSteps(p *policy.Permission, history []event.Event) []refStep {
 		for _, proof := range history { // earlier evidence may reference the form
 			if e.Kind == event.Granted && mayBeReplay && (e.Stamped || e.Undated) && !hasTime &&
 				proof.Kind == event.EvidenceAdded && names(proof) &&
-				proof.Evidence.Reference != "" &&
-				proof.Evidence.Reference == e.Evidence.Reference {
+				proof.Evidence.Reference != "" && proof.Evidence.Reference == e.Evidence.Reference {
 				first.OccurredAt = min(first.OccurredAt, proof.OccurredAt)
 			}
 		}
@@ -130,8 +129,8 @@ func refSteps(p *policy.Permission, history []event.Event) []refStep {
 			highest := refRank(step.Event)
 			for _, other := range steps {
 				if step.Kind == event.Granted && !refIsDenial(step.Event) &&
-					other.Kind == event.Granted &&
-					!refIsDenial(other.Event) && other.OccurredAt == step.OccurredAt &&
+					other.Kind == event.Granted && !refIsDenial(other.Event) &&
+					other.OccurredAt == step.OccurredAt &&
 					other.Evidence.Reference == step.Evidence.Reference &&
 					step.Evidence.Reference != "" {
 					highest = max(highest, refRank(other.Event))

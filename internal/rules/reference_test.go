@@ -110,9 +110,8 @@ var refRows = []refRow{
 		return when(c.p.SignificantDecision && !fit, "AUTOMATED_DECISION")
 	}},
 	{10, nil, func(c *refCase) string {
-		return when(c.p.TerminalEquipment && !c.p.StrictlyNecessary &&
-			c.basis != consent.BasisConsent,
-			"TERMINAL_CONSENT_REQUIRED")
+		needsConsent := c.p.TerminalEquipment && !c.p.StrictlyNecessary
+		return when(needsConsent && c.basis != consent.BasisConsent, "TERMINAL_CONSENT_REQUIRED")
 	}},
 	{11, refConsent, func(c *refCase) string {
 		return when(c.grant != nil && c.isUnderAge(c.grant), "MINOR_NO_GUARDIAN")
@@ -139,9 +138,8 @@ var refRows = []refRow{
 	{14, nil, func(c *refCase) string {
 		fit := c.basis == consent.BasisConsent ||
 			c.basis == consent.BasisPresumedConsent && c.business()
-		return when(c.p.Kind == event.KindPhone && c.p.DirectMarketing && c.p.MarketingLaw == nil &&
-			!fit,
-			"CHANNEL_CONSENT_REQUIRED")
+		isSalesCall := c.p.Kind == event.KindPhone && c.p.DirectMarketing
+		return when(isSalesCall && c.p.MarketingLaw == nil && !fit, "CHANNEL_CONSENT_REQUIRED")
 	}},
 	{15, refConsent, func(c *refCase) string { return when(c.state() == "unknown", "NO_CONSENT") }},
 	{16, refConsent, func(c *refCase) string { return when(c.state() == "requested", "PENDING") }},
@@ -276,9 +274,9 @@ var (
 
 // forbidsAsking reports whether the person has an opt-out that extends beyond this permission.
 func (c *refCase) forbidsAsking() bool {
+	denials := []string{"withdrawn", "refused", "objected to processing"}
 	return c.blockedBy != "" || c.marketingReason(consent.BasisConsent) != "" ||
-		slices.ContainsFunc(
-			[]string{"withdrawn", "refused", "objected to processing"}, c.refusedElsewhere)
+		slices.ContainsFunc(denials, c.refusedElsewhere)
 }
 
 // allowsWithoutOptOuts reports whether the rows after row 7 allow a basis.
@@ -496,9 +494,11 @@ func (c *refCase) override(applies, overridden bool, reason string) string {
 // denialApplies reports whether an opt-out for the permission applies to the current basis. For
 // marketing without consent, opt-outs from other marketing apply too.
 func (c *refCase) denialApplies(denial, lift string) bool {
-	if slices.Contains([]consent.Basis{consent.BasisExistingCustomer,
-		consent.BasisLegitimateInterest,
-		consent.BasisPresumedConsent}, c.basis) && c.refusedElsewhere(denial) {
+	withoutConsent := []consent.Basis{
+		consent.BasisExistingCustomer, consent.BasisLegitimateInterest,
+		consent.BasisPresumedConsent,
+	}
+	if slices.Contains(withoutConsent, c.basis) && c.refusedElsewhere(denial) {
 		return true
 	}
 	at := c.times[denial]
@@ -598,8 +598,9 @@ func (c *refCase) erasedForGood() bool {
 			c.allows(event.RelationshipCustomer) || c.relationship == "former customer" &&
 			c.allows(event.RelationshipFormerCustomer)) ||
 		c.lists(consent.BasisPresumedConsent) && c.answers["business"]
-	rests := c.lists(consent.BasisConsent) && c.grant != nil && (!c.p.ProofRequired ||
-		c.grant.proven()) || c.lists(consent.BasisContract) && c.answers["contract"] ||
+	rests := c.lists(consent.BasisConsent) && c.grant != nil &&
+		(!c.p.ProofRequired || c.grant.proven()) ||
+		c.lists(consent.BasisContract) && c.answers["contract"] ||
 		bought && c.lastSale > c.times["erased"]
 	return c.times["erased"] != 0 && !rests
 }

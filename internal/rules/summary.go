@@ -164,8 +164,8 @@ func namedKeys(e *event.Event) (keys []SummaryKey) {
 
 // isAboutConsent reports whether the event is a consent, or its confirmation, proof or use.
 func isAboutConsent(e *event.Event) bool {
-	return e.Kind == event.Granted || e.Kind == event.Confirmed || e.Kind == event.EvidenceAdded ||
-		e.Kind == event.Used
+	return e.Kind == event.Granted || e.Kind == event.Confirmed ||
+		e.Kind == event.EvidenceAdded || e.Kind == event.Used
 }
 
 // dependsOnConsents reports whether the event's effect depends on which grants exist at its time.

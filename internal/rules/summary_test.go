@@ -102,8 +102,8 @@ func drawReplay(t *rapid.T, history []event.Event, at consent.Time) event.Event 
 	case 5:
 		if len(history) > 0 {
 			of := rapid.SampledFrom(history).Draw(t, "beside")
-			if e.OccurredAt = of.OccurredAt; of.Kind == event.Used ||
-				of.IsDenial() && of.Kind != event.Retracted {
+			e.OccurredAt = of.OccurredAt
+			if of.Kind == event.Used || of.IsDenial() && of.Kind != event.Retracted {
 				e = of
 			}
 		}

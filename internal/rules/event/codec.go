@@ -360,7 +360,7 @@ func (c *codec) names(names *[]string) {
 	c.require(count != 0, emptyField)
 	if c.reads {
 		// The count is untrusted input, so cap the preallocation.
-		*names = c.decoder.newNames(int(min(count, MaxNames)))
+		*names = c.decoder.newNames(int(min(count, maxNames)))
 	}
 
 	for i := 0; i < int(count) && c.fault == ""; i++ {

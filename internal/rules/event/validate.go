@@ -12,7 +12,7 @@ import (
 
 // Limits on the contents of an event.
 const (
-	MaxNames          = 64
+	maxNames          = 64
 	maxSourceBytes    = 256
 	maxReferenceBytes = 512
 	hashBytes         = 32
@@ -111,10 +111,10 @@ func checkNames(
 	case len(names) > 0 && !allowed:
 		return fault(field, "%s applies to the whole person: omit the scope, or record a "+
 			"withdrawal or an objection instead", kind)
-	case len(names) > MaxNames:
+	case len(names) > maxNames:
 		return fault(field, "too many names (%d, limit %d): split them across several events",
 			len(names),
-			MaxNames)
+			maxNames)
 	}
 
 	for _, name := range names {

@@ -12,8 +12,8 @@ import (
 // TestAgesWithDates checks the age of consent in two countries at three points in time.
 func TestAgesWithDates(t *testing.T) {
 	denmark, norway := [2]byte{'D', 'K'}, [2]byte{'N', 'O'}
-	first := consent.TimeOf(time.Date(2023, time.December, 31, 23, 0, 0, 0,
-		time.UTC)) // midnight CET
+	first := consent.TimeOf(time.Date(2024, time.January, 1, 0, 0, 0, 0,
+		time.FixedZone("CET", 3600)))
 	later := consent.TimeOf(time.Date(2026, time.November, 26, 0, 0, 0, 0, time.UTC))
 	tests := []struct {
 		name, document, purpose string

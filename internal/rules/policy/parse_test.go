@@ -48,8 +48,8 @@ func TestPolicyKeys(t *testing.T) {
 		{"bases in their order", "a: {bases: [consent, vital_interest, public_task, " +
 			"legitimate_interest]}",
 			defaultPermission("a", event.KindNone, consent.BasisConsent, consent.BasisVitalInterest,
-				consent.BasisPublicTask,
-				consent.BasisLegitimateInterest), func(*policy.Permission) {}},
+				consent.BasisPublicTask, consent.BasisLegitimateInterest),
+			func(*policy.Permission) {}},
 		{"direct_marketing", "a: {bases: [consent], direct_marketing: true, channels: {email: }}",
 			defaultPermission("a/email", event.KindEmail, consent.BasisConsent),
 			func(p *policy.Permission) { p.DirectMarketing = true }},
@@ -108,15 +108,15 @@ func TestPolicyKeys(t *testing.T) {
 			"public_description: Offers}",
 			defaultPermission("a", event.KindNone, consent.BasisConsent),
 			func(p *policy.Permission) {
-				p.Titles, p.Descriptions = policy.Texts{"de": "Neues", "en-gb": "News"},
-					policy.Texts{"": "Offers"}
+				p.Titles = policy.Texts{"de": "Neues", "en-gb": "News"}
+				p.Descriptions = policy.Texts{"": "Offers"}
 			}},
 		{"recipients, storage_period, origin", "a: {bases: [consent], recipients: {de: Druckerei}, " +
 			"storage_period: '3 years', origin: You}",
 			defaultPermission("a", event.KindNone, consent.BasisConsent),
 			func(p *policy.Permission) {
-				p.Recipients, p.StoragePeriods = policy.Texts{"de": "Druckerei"},
-					policy.Texts{"": "3 years"}
+				p.Recipients = policy.Texts{"de": "Druckerei"}
+				p.StoragePeriods = policy.Texts{"": "3 years"}
 				p.Origins = policy.Texts{"": "You"}
 			}},
 		{"proof_required", "a: {bases: [consent], proof_required: false}",
@@ -233,8 +233,8 @@ func TestPolicyDurations(t *testing.T) {
 		"", "1", "d", "1m", "1s", "1 d", "1D", "1.5d", "-1d", "+1d", "0d", "0x1d", "1d2h", "36501d",
 		"99999999999999999999y", "4294967295y", "None",
 	} {
-		if _, err := rules.ParsePolicy([]byte("purposes: {a: {bases: [consent], expires_after: '" +
-			text + "'}}")); err == nil {
+		document := "purposes: {a: {bases: [consent], expires_after: '" + text + "'}}"
+		if _, err := rules.ParsePolicy([]byte(document)); err == nil {
 			t.Errorf("ParsePolicy(expires_after: %q) succeeded, want an error", text)
 		}
 	}
@@ -274,8 +274,7 @@ func TestShopPolicy(t *testing.T) {
 				"en": "three years after your last order", "de": "drei Jahre nach der letzten Bestellung",
 			},
 			Origins: policy.Texts{"en": "from you", "de": "von Ihnen"}, ProofRequired: true,
-			NoticeCurrent: 3, NoticeMin: 2, AgeOfConsent: 16,
-			AgeByCountry: ages,
+			NoticeCurrent: 3, NoticeMin: 2, AgeOfConsent: 16, AgeByCountry: ages,
 		}
 	}
 	email := permission("newsletter", "email", event.KindEmail, consent.BasisConsent,

@@ -67,8 +67,8 @@ func TestDeviceWithoutTCF(t *testing.T) {
 				if got := a.For(p, permission, june2026).Kind; got != want {
 					t.Errorf("For(%s).Kind = %d, want %d", name, got, want)
 				}
-				if ignored := a.Ignored(p,
-					permission); (ignored != 0) != (want == rules.SignalNone) {
+				ignored := a.Ignored(p, permission)
+				if (ignored != 0) != (want == rules.SignalNone) {
 					t.Errorf("Ignored(%s) with signal kind %d = %q, want nonzero if and only if "+
 						"the kind is SignalNone", name, want, ignored)
 				}
