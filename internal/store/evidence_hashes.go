@@ -51,9 +51,9 @@ func (p Pseudonymizer) hashEvidence(subject Key, k rules.LookupKey) Key {
 	return p.hash(appendBytes(text, []byte(k.Reference)))
 }
 
-// formEvidence converts the 16-bit hash of an erased consent (see rules.ErasedSubmission) to a Key, so
-// that it can be stored alongside the full 128-bit evidence hashes. The Key's first word is zero,
-// which distinguishes it from those hashes.
+// formEvidence converts the 16-bit hash of an erased consent (see rules.ErasedSubmission) to a Key,
+// so that it can be stored alongside the full 128-bit evidence hashes. The Key's first word is
+// zero, which distinguishes it from those hashes.
 func formEvidence(hash uint16) Key { return Key{0, uint64(hash)} }
 
 // isFormEvidence reports whether key was produced by formEvidence.
@@ -80,8 +80,8 @@ func (p Pseudonymizer) firstErased(
 	return earliest(timeOf(p.hashForm(subject, key)), timeOf(p.hashEvidence(subject, key)))
 }
 
-// erasedForms implements rules.FoldContext.ErasedSubmissions: the returned function lists the 16-bit
-// hashes of the subject's erased consents, each with its earliest time.
+// erasedForms implements rules.FoldContext.ErasedSubmissions: the returned function lists the
+// 16-bit hashes of the subject's erased consents, each with its earliest time.
 func (txn *entryTxn) erasedForms(subject Key, s *pendingSubject) func() []rules.ErasedSubmission {
 	return func() []rules.ErasedSubmission {
 		if len(s.newHashes) == 0 && !txn.hasHashes(subject, s) {
