@@ -65,7 +65,8 @@ func (eval *evaluation) isSupportedAfterErasure(basis consent.Basis) bool {
 		// and the policy must list that relationship. Otherwise a legitimate interest that applies
 		// to everybody would override the erasure.
 		relationship := eval.facts.attributes().relationship()
-		return relationship > event.RelationshipNone && listsRelationship(eval.permission, relationship)
+		return relationship > event.RelationshipNone &&
+			listsRelationship(eval.permission, relationship)
 	case consent.BasisPresumedConsent:
 		return eval.facts.isTrue(answerBusiness)
 	case consent.BasisContract:
@@ -117,7 +118,7 @@ func (eval *evaluation) hasLaterConsentToProfiling() bool {
 
 // isValidByItself reports whether the consent at position has started, hasn't expired, and meets
 // all of the permission's requirements.
-func (eval *evaluation) isValidByItself(theConsent grant, position int) bool {
+func (eval *evaluation) isValidByItself(g grant, position int) bool {
 	p := eval.permission
 	validFrom, expiresAt := eval.facts.terms(position, p.DoubleOptIn)
 	switch {
@@ -125,16 +126,18 @@ func (eval *evaluation) isValidByItself(theConsent grant, position int) bool {
 		return false
 	case expiresAt != 0 && eval.hasEnded(expiresAt):
 		return false
-	case p.ExpiresAfter != 0 && eval.hasEnded(theConsent.at+consent.Time(p.ExpiresAfter)):
+	case p.ExpiresAfter != 0 && eval.hasEnded(g.at+consent.Time(p.ExpiresAfter)):
 		return false
 	default:
-		return theConsent.meetsAllRequirements(eval.record, p, &eval.facts)
+		return g.meetsAllRequirements(eval.record, p, &eval.facts)
 	}
 }
 
 // isAdvertising reports whether the permission is declared as direct marketing or as profiling for
 // marketing. Art. 21(2) GDPR treats both alike.
-func isAdvertising(p *policy.Permission) bool { return p.DirectMarketing || p.ProfilingForMarketing }
+func isAdvertising(p *policy.Permission) bool {
+	return p.DirectMarketing || p.ProfilingForMarketing
+}
 
 // marketingObjection returns the time of the latest objection that applies to the permission as
 // direct marketing or profiling for it, or zero.
@@ -183,7 +186,8 @@ func (eval *evaluation) isUndeliverable() bool {
 
 	// A click in a confirmation email proves that email is deliverable. The latest click is stored
 	// as the channel's factLastUsed. It proves nothing for other channel kinds.
-	return p.Kind != event.KindEmail || bouncedAt >= consent.Time(eval.record.fact(factLastUsed, p.ChannelID))
+	return p.Kind != event.KindEmail ||
+		bouncedAt >= consent.Time(eval.record.fact(factLastUsed, p.ChannelID))
 }
 
 // denialApplies reports whether a withdrawal or a refusal denies a basis.
@@ -224,7 +228,8 @@ func (eval *evaluation) unliftedOptOut(kind MarkKind) consent.Time {
 
 	latest := own.mark(kind)
 	for _, name := range record.formerNames(p) {
-		if at := consent.Time(record.fact(factKind(kind), name.ID)); at >= record.lastLifted(kind, name) {
+		at := consent.Time(record.fact(factKind(kind), name.ID))
+		if at >= record.lastLifted(kind, name) {
 			latest = max(latest, at)
 		}
 	}
@@ -246,7 +251,8 @@ func (eval *evaluation) objectionApplies(basis consent.Basis) bool {
 // permission or its purpose, or zero. A blanket revocation doesn't lift a withdrawal, because it
 // doesn't show that the person wants this permission again.
 func (eval *evaluation) lastLifted(kind MarkKind) consent.Time {
-	return eval.record.lastLifted(kind, policy.ScopeID{eval.permission.ID, eval.permission.PurposeID})
+	scope := policy.ScopeID{ID: eval.permission.ID, PurposeID: eval.permission.PurposeID}
+	return eval.record.lastLifted(kind, scope)
 }
 
 // liftedBy maps each kind of blocking event to the kinds of revocation that lift it.

@@ -17,17 +17,23 @@ type fixture struct {
 	c      FoldContext
 }
 
-func newFixture(tb testing.TB, document string) fixture {
+func parsed(tb testing.TB, document string) *policy.Policy {
 	tb.Helper()
 	p, err := ParsePolicy([]byte(document))
 	if err != nil {
 		tb.Fatal(err)
 	}
-	bound, names, err := p.Bind(7, nil)
+	return p
+}
+
+func newFixture(tb testing.TB, document string) fixture {
+	tb.Helper()
+	bound, names, err := parsed(tb, document).Bind(7, nil)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return fixture{bound, FoldContext{Tenant: 1, Names: names, Index: 9, Rules: version.NewestRules}}
+	c := FoldContext{Tenant: 1, Names: names, Index: 9, Rules: version.NewestRules}
+	return fixture{bound, c}
 }
 
 func (f fixture) permission(tb testing.TB, name string) *policy.Permission {
@@ -43,7 +49,9 @@ func (f fixture) permission(tb testing.TB, name string) *policy.Permission {
 func onDay(n int) consent.Time { return genStart + consent.Time(n)*genDay }
 
 func eventOn(kind event.Kind, n int, permissions ...string) event.Event {
-	return event.Event{Kind: kind, OccurredAt: onDay(n), Scope: event.Scope{Permissions: permissions}}
+	return event.Event{
+		Kind: kind, OccurredAt: onDay(n), Scope: event.Scope{Permissions: permissions},
+	}
 }
 
 // grantOn returns a grant with proof.
@@ -68,12 +76,16 @@ func attributesOn(n int, a event.Attributes) event.Event {
 func soldOn(day, reported int) event.Event {
 	at := onDay(day).Std()
 	return attributesOn(reported, event.Attributes{
-		LastSale: &event.Date{uint16(at.Year()), uint8(at.Month()), uint8(at.Day())},
+		LastSale: new(dateOf(uint16(at.Year()), uint8(at.Month()), uint8(at.Day()))),
 	})
 }
 
+func dateOf(year uint16, month, day uint8) event.Date {
+	return event.Date{Year: year, Month: month, Day: day}
+}
+
 func born(year uint16, month, dayOfMonth uint8) event.Attributes {
-	return event.Attributes{BirthDate: &event.Date{year, month, dayOfMonth}}
+	return event.Attributes{BirthDate: new(dateOf(year, month, dayOfMonth))}
 }
 
 func objectionOn(n int, kind event.ObjectionKind, permissions ...string) event.Event {
@@ -83,7 +95,9 @@ func objectionOn(n int, kind event.ObjectionKind, permissions ...string) event.E
 }
 
 // liftOn returns an event that lifts objections of both kinds.
-func liftOn(n int) event.Event { return event.Event{Kind: event.ObjectionLifted, OccurredAt: onDay(n)} }
+func liftOn(n int) event.Event {
+	return event.Event{Kind: event.ObjectionLifted, OccurredAt: onDay(n)}
+}
 
 var (
 	isTrue   = true
@@ -103,6 +117,9 @@ func proofOf(t consent.Time) event.Evidence {
 	e.Reference = fmt.Sprint("forms/", int64(t))
 	return e
 }
+
+// namesPerScope is the most names that each list of a valid scope may have.
+const namesPerScope = 64
 
 const email, phone = "newsletter/email", "newsletter/phone"
 
@@ -182,8 +199,8 @@ func foldContext(tb testing.TB) FoldContext {
 
 func namesOf(tb testing.TB, permissions, purposes, channels []string) *event.Names {
 	tb.Helper()
-	names, err := (*event.Names)(nil).AddScope(event.Scope{Permissions: permissions, Purposes: purposes,
-		Channels: channels})
+	scope := event.Scope{Permissions: permissions, Purposes: purposes, Channels: channels}
+	names, err := (*event.Names)(nil).AddScope(scope)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -202,30 +219,37 @@ type testLedger struct {
 	record  Record
 	history []event.Event
 	c       FoldContext
-	erased  map[lookupKey]consent.Time // mirrors the store's erased evidence
+	erased  map[LookupKey]consent.Time // mirrors the store's erased evidence
 	// forgotten holds the times of erased attribute events that contained a guardian's answer.
-	forgotten   map[consent.Time]bool
-	erasedForms []ErasedForm
+	forgotten         map[consent.Time]bool
+	erasedSubmissions []ErasedSubmission
 }
 
 // erase retains the evidence keys of an event that an erasure removes.
 func (l *testLedger) erase(e *event.Event) {
 	if l.erased == nil {
-		l.erased, l.forgotten = map[lookupKey]consent.Time{}, map[consent.Time]bool{}
+		l.erased, l.forgotten = map[LookupKey]consent.Time{}, map[consent.Time]bool{}
 	}
 	if e.Attributes.GuardianAuthorised != nil {
 		l.forgotten[e.OccurredAt] = true
 	}
-	for _, form := range slices.Concat(e.ReplayableParts(), Traces(e, Removal{IsErasure: true})) {
-		key := evidenceKey(&form)
-		if hash := FormHash(&form); hash != 0 {
-			l.erasedForms = append(l.erasedForms, ErasedForm{hash, form.OccurredAt})
+
+	keys := Traces(e, Removal{IsErasure: true})
+	for _, form := range e.ReplayableParts() {
+		keys = append(keys, evidenceKey(&form))
+		if hash := SubmissionHash(&form); hash != 0 {
+			l.erasedSubmissions = append(l.erasedSubmissions,
+				ErasedSubmission{hash, form.OccurredAt})
 		}
+	}
+	for _, key := range keys {
 		if at, found := l.erased[key]; !found || e.OccurredAt < at {
 			l.erased[key] = e.OccurredAt
 		}
 	}
 }
+
+func (l *testLedger) storedTime(key LookupKey) consent.Time { return l.erased[key.normalized()] }
 
 // remembered returns a copy of events without the guardian authorisations that an erasure removed.
 func (l *testLedger) remembered(events []event.Event) []event.Event {
@@ -234,9 +258,9 @@ func (l *testLedger) remembered(events []event.Event) []event.Event {
 }
 
 func (l *testLedger) write(e event.Event) event.Effect {
-	l.c.Erased = func(e *event.Event) consent.Time { return l.erased[evidenceKey(e)] }
-	l.c.ErasedForms = func() []ErasedForm { return l.erasedForms }
-	formsBefore := len(l.erasedForms)
+	l.c.StoredTime = l.storedTime
+	l.c.ErasedSubmissions = func() []ErasedSubmission { return l.erasedSubmissions }
+	formsBefore := len(l.erasedSubmissions)
 	var effect event.Effect
 	keep := true
 	if !DependsOnHistory(&e, l.record) {
@@ -249,8 +273,11 @@ func (l *testLedger) write(e event.Event) event.Effect {
 	} else if e.OccurredAt <= l.record.ErasedAt() {
 		l.erase(&e)
 	}
-	if erased := l.record.ErasedAt(); keep && erased != 0 &&
-		(e.Kind == event.Erased || e.Kind == event.Retracted || e.Kind == event.AttributesSet && e.OccurredAt <= erased) {
+
+	erased := l.record.ErasedAt()
+	changesErasure := e.Kind == event.Erased || e.Kind == event.Retracted ||
+		e.Kind == event.AttributesSet && e.OccurredAt <= erased
+	if keep && erased != 0 && changesErasure {
 		kept := l.history[:0:0]
 		for i, fate := range ErasureEffects(l.history,
 			event.Event{Kind: event.Erased, OccurredAt: erased}, nil) {
@@ -265,7 +292,7 @@ func (l *testLedger) write(e event.Event) event.Effect {
 		}
 		l.history = kept
 	}
-	if len(l.erasedForms) != formsBefore {
+	if len(l.erasedSubmissions) != formsBefore {
 		l.record = FoldHistory(l.history, l.c)
 	}
 	return effect

@@ -20,26 +20,27 @@ type FoldContext struct {
 	// Rules is the newest version that all replicas support. It matters only in a release that
 	// changes the fold. Versions with an outdated fold, including zero, default to NewestRules.
 	Rules version.Rules
-	// Erased detects replays of events that aren't in the id's history, because they were erased,
-	// undone or lost in a restore, or belong to a linked id. It returns the time of such an event
-	// with the same evidence as its argument, or zero. The argument may also be a lookup key from
-	// Event.Traces. Erased may be nil.
-	Erased func(*event.Event) consent.Time
-	// ErasedForms returns the hashed proof references (such as form ids) and the times of the
-	// consents that Erased can find. It is nil if nothing was erased.
-	ErasedForms func() []ErasedForm
-	// SharedTime looks up a time that was computed from the histories of linked ids (see
-	// SharedTimes and LastSharedTime). It returns zero for an unknown key. If SharedTime is nil,
-	// the fold calls Erased instead.
-	SharedTime func(key *event.Event) consent.Time
+	// StoredTime returns the time that the caller stores under a key, or zero. It may be nil. The
+	// caller stores two kinds of times:
+	//   - the times of events that were erased, undone or lost in a restore, or belong to a linked
+	//     id, so that their replays are detected (see LookupKeyOf, Traces and ErasedSales);
+	//   - the times computed from the histories of linked ids (see SharedTime).
+	StoredTime func(LookupKey) consent.Time
+	// ErasedSubmissions returns the hashed proof references (such as form ids) and the times of the
+	// consents that StoredTime can find. It is nil if nothing was erased.
+	ErasedSubmissions func() []ErasedSubmission
+
+	// ignoresSharedTimes is set while shared times are recomputed, so that the stored results don't
+	// affect the new ones.
+	ignoresSharedTimes bool
 }
 
-// Fold applies event to r, and returns the new record and the event's effect. The event must be
+// Fold applies an event to r, and returns the new record and the event's effect. The event must be
 // newer than all events in the record (OccurredAt > r.Newest()). Fold doesn't modify r, and
 // allocates only the new record.
 //
 // Use FoldLate for events that depend on earlier events, which the record doesn't store (see
-// Event.DependsOnHistory).
+// DependsOnHistory).
 func Fold(r Record, ev event.Event, c FoldContext) (Record, event.Effect) {
 	f := newFoldState(r, maxAddedWords(&ev), c)
 	effect := f.apply(&ev)
@@ -149,7 +150,7 @@ func (c *FoldContext) hasReplayOf(history []event.Event, original *event.Event) 
 	return false
 }
 
-// latestTime returns the latest effective time of any part of event. A replay is backdated to its
+// latestTime returns the latest effective time of any part of ev. A replay is backdated to its
 // original, but its start and end dates may take effect at the replay's own timestamp.
 func (s *statements) latestTime(ev *event.Event) consent.Time {
 	if ev.Terms.IsLimited() || !s.c.mayBeReplay(ev) {
@@ -408,7 +409,7 @@ func (f *foldState) applyAt(ev *event.Event, m timelineStep) event.Effect {
 	}
 
 	if m.replay != nil {
-		dated.Attributes.Omit(m.omitted)
+		omitFields(&dated.Attributes, m.omitted)
 		f.omitsAttributes = f.omitOldAttributes(&dated, m.replay)
 	}
 	if !m.termsOnly {

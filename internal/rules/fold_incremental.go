@@ -18,7 +18,7 @@ const maxIncrementalWords = 256
 //
 // That is exact only if events affect each other through the record alone. An IncrementalFold
 // therefore supports consents, uses, links and blocking events, unless one may refer to a consent
-// by its evidence. The id must have no removed events: FoldContext.Erased must find nothing.
+// by its evidence. The id must have no removed events: FoldContext.StoredTime must find nothing.
 type IncrementalFold struct {
 	c        FoldContext
 	events   []event.Event // the history, followed by the added events
@@ -72,7 +72,9 @@ func NewIncrementalFold(r Record, history []event.Event, c FoldContext) *Increme
 
 // Add is like FoldLate for the history and the events that Add has kept. If the event isn't
 // supported, ok is false, and f must not be used again.
-func (f *IncrementalFold) Add(r Record, ev event.Event) (next Record, outcome LateOutcome, ok bool) {
+func (f *IncrementalFold) Add(
+	r Record, ev event.Event,
+) (next Record, outcome LateOutcome, ok bool) {
 	// An event without an explicit time may replay an event of any other time.
 	if ev.LacksTime() {
 		return r, LateOutcome{}, false

@@ -46,8 +46,9 @@ func (f *foldState) mark(kind MarkKind, ev *event.Event) {
 		f.markName(kind, 0, ev)
 	}
 
+	nameKinds := [...]event.NameKind{event.PermissionName, event.PurposeName, event.ChannelName}
 	for i, names := range [...][]string{scope.Permissions, scope.Purposes, scope.Channels} {
-		nameKind := [...]event.NameKind{event.PermissionName, event.PurposeName, event.ChannelName}[i]
+		nameKind := nameKinds[i]
 		for _, name := range names {
 			// A name that isn't interned has NameID 0, which matches every permission. Widening a
 			// blocking event that way fails closed. Widening any other event could allow too much,
@@ -190,7 +191,9 @@ func (f *foldState) deniedAt(id event.NameID) consent.Time {
 
 // unliftedObjection returns when the person objected to a permission, or zero if they never did or
 // later revoked the objection. On a tie the objection wins, as all blocking events do.
-func (f *foldState) unliftedObjection(objection, revocation MarkKind, id event.NameID) consent.Time {
+func (f *foldState) unliftedObjection(
+	objection, revocation MarkKind, id event.NameID,
+) consent.Time {
 	purpose, channel := f.c.Names.Parts(id)
 	objectedAt := f.record.mark(objection, id, purpose, channel)
 	if objectedAt < f.record.mark(revocation, id, purpose, channel) {
@@ -247,7 +250,9 @@ func (f *foldState) dropCovered(name event.NameID, deniedAt consent.Time) {
 // "until March", and withdraws in February. Even if the company has overriding grounds to continue
 // despite the withdrawal, it must stop in March. A future start date is kept for the same reason
 // (see Record.endIfPaused).
-func (f *foldState) coveredEnds(name event.NameID, deniedAt consent.Time, staying []int) map[event.NameID]consent.Time {
+func (f *foldState) coveredEnds(
+	name event.NameID, deniedAt consent.Time, staying []int,
+) map[event.NameID]consent.Time {
 	var ends map[event.NameID]consent.Time
 	for _, word := range f.record.facts() {
 		kind, permission, value := factOf(word)
@@ -267,7 +272,8 @@ func (f *foldState) coveredEnds(name event.NameID, deniedAt consent.Time, stayin
 			continue
 		case isStart:
 			purpose, _ := f.c.Names.Parts(permission)
-			end = f.record.endIfPaused(policy.ScopeID{permission, purpose}, kind.grantPosition(), deniedAt)
+			scope := policy.ScopeID{ID: permission, PurposeID: purpose}
+			end = f.record.endIfPaused(scope, kind.grantPosition(), deniedAt)
 		case kind.isTerm():
 			first, _ := f.record.grantsOf(permission)
 			end = f.retainedEndDate(f.record.grant(first+kind.grantPosition()), end)
@@ -305,7 +311,8 @@ func (k factKind) grantPosition() int { return int(k-factValidFrom) % maxGrants 
 // still applies.
 func (f *foldState) firstEnd(permission event.NameID, a, b consent.Time) consent.Time {
 	purpose, _ := f.c.Names.Parts(permission)
-	liftedAt := f.record.lastLifted(MarkWithdrawn, policy.ScopeID{permission, purpose})
+	scope := policy.ScopeID{ID: permission, PurposeID: purpose}
+	liftedAt := f.record.lastLifted(MarkWithdrawn, scope)
 	if first := earlier(a, b); first >= liftedAt {
 		return first
 	}
@@ -315,7 +322,9 @@ func (f *foldState) firstEnd(permission event.NameID, a, b consent.Time) consent
 // endIfPaused returns the end date to retain if a blocking event cancels the grant at position
 // before its start date. Consenting "from June" is a request for a pause until then. It returns
 // zero if the grant had started, or if a later revocation lifted the start date.
-func (r Record) endIfPaused(scope policy.ScopeID, position int, deniedAt consent.Time) consent.Time {
+func (r Record) endIfPaused(
+	scope policy.ScopeID, position int, deniedAt consent.Time,
+) consent.Time {
 	first, _ := r.grantsOf(scope.ID)
 	start, _ := r.limits(scope.ID, position)
 	liftedAt := r.lastLifted(MarkWithdrawn, scope)
@@ -368,7 +377,9 @@ func (f *foldState) drop(kind factKind, id event.NameID) {
 }
 
 // dropFacts removes the facts for which drops returns true, and reports whether any were removed.
-func (f *foldState) dropFacts(drops func(kind factKind, id event.NameID, value consent.Time) bool) bool {
+func (f *foldState) dropFacts(
+	drops func(kind factKind, id event.NameID, value consent.Time) bool,
+) bool {
 	facts := f.record.facts()
 	kept := slices.DeleteFunc(facts, func(word uint64) bool {
 		kind, id, value := factOf(word)

@@ -13,22 +13,24 @@ import (
 // never extends it (see foldState.absorbReplay).
 
 // isSubmission reports whether the event is a consent with a reference. It may be invalid.
-func isSubmission(e *event.Event) bool { return e.Kind == event.Granted && e.Evidence.Reference != "" }
+func isSubmission(e *event.Event) bool {
+	return e.Kind == event.Granted && e.Evidence.Reference != ""
+}
 
 // IsReplayOf reports whether e has the same evidence as the given earlier event. If so, e is a
 // replay of it, unless e has an explicit time. e must come from SplitByPermission.
-func IsReplayOf(e *event.Event, original *event.Event) bool {
+func IsReplayOf(e, original *event.Event) bool {
 	hasSameKey := func(known event.Event) bool { return evidenceKey(&known) == evidenceKey(e) }
 	return e.IsReplayable() && slices.ContainsFunc(original.ReplayableParts(), hasSameKey)
 }
 
-// Restates reports whether previous, an earlier event from the same source, may repeat or
-// contradict e. Only such events matter in deciding whether e is a replay. For attributes, only the
-// reference and scope are compared.
+// MayRepeatOrContradict reports whether previous, an earlier event from the same source, may repeat
+// or contradict e. Only such events matter in deciding whether e is a replay. For attributes, only
+// the reference and scope are compared.
 //
-// The fold has its own comparisons, which unlike Restates ignore Evidence.Method: sources.lastValue
-// for attributes, and Event.overlaps for revocations.
-func Restates(e *event.Event, previous *event.Event) bool {
+// The fold has its own comparisons, which unlike MayRepeatOrContradict ignore Evidence.Method:
+// sources.lastValue for attributes, and overlaps for revocations.
+func MayRepeatOrContradict(e, previous *event.Event) bool {
 	sharesName := sharesName(e, previous)
 
 	switch {
@@ -51,7 +53,7 @@ func Restates(e *event.Event, previous *event.Event) bool {
 
 // sharesName reports whether the events' scopes overlap: one covers a permission, purpose or
 // channel that the other lists.
-func sharesName(e *event.Event, other *event.Event) bool {
+func sharesName(e, other *event.Event) bool {
 	return slices.ContainsFunc(probeNames(&e.Scope), other.Covers) ||
 		slices.ContainsFunc(probeNames(&other.Scope), e.Covers)
 }
@@ -190,7 +192,9 @@ func (f *foldState) absorbReplay(list []limitedGrant, added *limitedGrant, ev *e
 
 // namedSubmission looks up the submission that a confirmation or use refers to. It returns the time
 // from which that submission applies, and whether it was found.
-func (f *foldState) namedSubmission(id event.NameID, ev *event.Event) (at consent.Time, named bool) {
+func (f *foldState) namedSubmission(
+	id event.NameID, ev *event.Event,
+) (at consent.Time, named bool) {
 	if ev.Evidence.Reference == "" || f.submissions == nil {
 		return 0, false
 	}
@@ -198,10 +202,11 @@ func (f *foldState) namedSubmission(id event.NameID, ev *event.Event) (at consen
 
 	// A consent that was erased also counts as found. Otherwise its confirmation would seem to
 	// refer to no specific consent, and would confirm all newer ones.
-	if !named && f.c.Erased != nil {
-		_, permission := f.c.Names.Name(id)
-		scope := event.Scope{Permissions: []string{permission}}
-		named = f.c.Erased(&event.Event{Kind: event.Granted, Evidence: ev.Evidence, Scope: scope}) != 0
+	if !named && f.c.StoredTime != nil {
+		key := LookupKeyOf(ev)
+		key.Kind = event.Granted
+		_, key.Permission = f.c.Names.Name(id)
+		named = f.c.StoredTime(key) != 0
 	}
 	return known.at, named
 }
@@ -277,7 +282,7 @@ func (c *FoldContext) exactReplayEffect(r Record, history []event.Event, index i
 	isLaterOpposite := func(word uint64) bool {
 		kind, _, at := factOf(word)
 		return factEvents[kind].IsDenial() && consent.Time(at) > original.OccurredAt &&
-			slices.Contains(event.ComparedKinds[original.Kind], factEvents[kind])
+			slices.Contains(original.Kind.ComparedKinds(), factEvents[kind])
 	}
 
 	// An invalid consent has no grant, but still applies as a blocking event.

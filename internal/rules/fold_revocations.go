@@ -75,7 +75,7 @@ func (s *sources) findRevocationReplay(index int) *revocationReplay {
 
 	// The first occurrence may have been removed from the history, leaving only its time. Backdate
 	// to that time, unless the remaining events make it irrelevant.
-	removed := s.removed(key, s.c.traceTime(key))
+	removed := s.removed(key, s.c.storedTime(key))
 	isEarlier := removed.at != 0 && removed.at <= found.original.at
 	if isEarlier && !s.canIgnoreRemoved(revocation, related, removed.at) {
 		found.original = removed
@@ -149,7 +149,9 @@ func (s *sources) canIgnoreRemoved(revocation *event.Event, related []int, at co
 // sent a blocking event for them in between. Each part is dated at the first resend after its
 // blocking event. since is when the revocation was first sent, and related is the result of
 // relatedTo.
-func (s *sources) renewals(revocation *event.Event, related []int, since consent.Time) (renewals []renewal) {
+func (s *sources) renewals(
+	revocation *event.Event, related []int, since consent.Time,
+) (renewals []renewal) {
 	var laterRevocations []*event.Event
 	for _, i := range related {
 		ev := &s.events[i]
@@ -190,8 +192,8 @@ func (s *sources) renewals(revocation *event.Event, related []int, since consent
 
 // overlaps reports whether the revocation e and another revocation or blocking event overlap in
 // kind and scope. The method is ignored.
-func overlaps(e *event.Event, other *event.Event) bool {
-	if !slices.Contains(e.RestatedKinds(), other.Kind) || !sharesName(e, other) {
+func overlaps(e, other *event.Event) bool {
+	if !slices.Contains(e.KindsToCompare(), other.Kind) || !sharesName(e, other) {
 		return false
 	}
 	if other.Kind != e.Kind {
@@ -204,11 +206,11 @@ func overlaps(e *event.Event, other *event.Event) bool {
 }
 
 // includes reports whether e, which must overlap revocation, covers it completely.
-func includes(e *event.Event, revocation *event.Event) bool {
+func includes(e, revocation *event.Event) bool {
 	// The objection kinds must be covered too: an objection to profiling alone doesn't cover a
 	// revocation of all objections.
-	isOtherKind := revocation.Kind == event.ObjectionLifted && e.Objection != event.ObjectionUnclear &&
-		e.Objection != revocation.Objection
+	isOtherKind := revocation.Kind == event.ObjectionLifted &&
+		e.Objection != event.ObjectionUnclear && e.Objection != revocation.Objection
 
 	switch {
 	case isOtherKind:

@@ -31,7 +31,7 @@ type timelineStep struct {
 	// attribute events that were sent without a timestamp.
 	replay *attributeReplay
 	// omitted holds the event's attributes that this step doesn't apply.
-	omitted event.AttributeFields
+	omitted attributeFields
 }
 
 // timeline returns the steps of all events in fold order.
@@ -100,9 +100,9 @@ func (s *statements) appendAttributes(
 		// This step stands in for the removed event, so its attributes don't count as replays.
 		asOriginal := &attributeReplay{unnamed: replay.unnamed}
 		m := timelineStep{event: index, original: original{at: at}, replay: asOriginal}
-		for field := range event.AttributeFieldCount {
+		for field := range attributeFieldCount {
 			if replay.firstAt[field] != at {
-				m.omitted.Add(field)
+				m.omitted.add(field)
 			}
 		}
 		moments = append(moments, m)
@@ -114,7 +114,7 @@ func (s *statements) appendAttributes(
 // sortMoments sorts moments by effective time, then by rank. Tied replays are ordered by their own
 // timestamps. The sort is otherwise stable.
 func sortMoments(moments []timelineStep, events []event.Event) {
-	// Event.rank breaks ties, and would put a replay that omits the start and end dates before the
+	// Event.Rank breaks ties, and would put a replay that omits the start and end dates before the
 	// consent that it repeats. To avoid that, consents with the same reference and time all get the
 	// highest rank among them. Invalid consents are excluded, because they are blocking events and
 	// must sort after the valid ones.
@@ -131,7 +131,7 @@ func sortMoments(moments []timelineStep, events []event.Event) {
 		}
 	}
 
-	// At equal times, a guardian's refusal must sort after an authorization. Event.rank can be the
+	// At equal times, a guardian's refusal must sort after an authorization. Event.Rank can be the
 	// same for both, if the authorizing event also sets another attribute to false. To break that
 	// tie without changing any other order, double all ranks and add 1 for the refusal.
 	rank := func(m timelineStep) int {
@@ -156,7 +156,7 @@ func sortMoments(moments []timelineStep, events []event.Event) {
 	})
 }
 
-// inOrder returns the indexes of events, sorted by OccurredAt. Event.rank breaks ties.
+// inOrder returns the indexes of events, sorted by OccurredAt. Event.Rank breaks ties.
 func inOrder(events []event.Event) []int {
 	indexes := make([]int, len(events))
 	for i := range indexes {

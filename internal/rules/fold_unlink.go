@@ -128,7 +128,7 @@ func invalidatesAll(e *event.Event) bool {
 }
 
 // isUnlinkPlaceholder reports whether the event is a placeholder for an unlink lost in a restore
-// (see LostHandovers).
+// (see LostReassignments).
 func isUnlinkPlaceholder(e *event.Event) bool { return e.Kind == event.Invalidated && e.Timed }
 
 // endOfDate returns the latest time that an invalidation can have if it was sent with the same day
@@ -159,14 +159,16 @@ func isLateForReassignment(e *event.Event, r Record) bool {
 	return isUnlinkPlaceholder(e) || reassignsByDate(e, r) || precedesLink
 }
 
-// LostHandovers keeps reassigned ids reassigned across a restore. For each reassignment whose
+// LostReassignments keeps reassigned ids reassigned across a restore. For each reassignment whose
 // unlink isn't in survivors, the events that the restore keeps, it returns a placeholder
 // invalidation. The placeholder only removes the former owner's non-consent bases, such as a sale
 // or contract. The record must have been folded from history.
 //
 // Keeping the unlink would be simpler, but could remove opt-outs: the restore may also lose the
 // events that prevented a full reassignment.
-func LostHandovers(history []event.Event, own Record, survivors []Survivor) (placeholders []Survivor) {
+func LostReassignments(
+	history []event.Event, own Record, survivors []Survivor,
+) (placeholders []Survivor) {
 	if own.allInvalidatedAt() == 0 {
 		return nil
 	}
@@ -195,7 +197,9 @@ func LostHandovers(history []event.Event, own Record, survivors []Survivor) (pla
 
 // lastReassignmentBy returns the latest time at which the given unlink event, paired with an
 // invalidation, fully or partially reassigned the id, or zero.
-func lastReassignmentBy(history []event.Event, retractedBy []int, unlink *event.Event, own Record) (at consent.Time) {
+func lastReassignmentBy(
+	history []event.Event, retractedBy []int, unlink *event.Event, own Record,
+) (at consent.Time) {
 	// Check the recorded reassignment first. A legacy unlink (without Event.Timed) may have
 	// reassigned the id long after the invalidation, which the loop below would miss.
 	if unlink.OccurredAt == own.ReassignedAt() {
@@ -233,7 +237,7 @@ func (f *foldState) followsInvalidation(unlinkedAt consent.Time) bool {
 // isFullReassignment reports whether an unlink at the given time removes the former owner's
 // opt-outs from the id.
 func (f *foldState) isFullReassignment(unlinkedAt consent.Time) bool {
-	isInBetween := func(erased ErasedForm) bool {
+	isInBetween := func(erased ErasedSubmission) bool {
 		return f.record.allInvalidatedAt() < erased.At && erased.At <= unlinkedAt
 	}
 
@@ -255,7 +259,8 @@ func (f *foldState) isFullReassignment(unlinkedAt consent.Time) bool {
 	default:
 		// A consent between the invalidation and the unlink prevents a full reassignment, even if
 		// it has since been removed, for example by a restore.
-		return f.c.ErasedForms == nil || !slices.ContainsFunc(f.c.ErasedForms(), isInBetween)
+		return f.c.ErasedSubmissions == nil ||
+			!slices.ContainsFunc(f.c.ErasedSubmissions(), isInBetween)
 	}
 }
 
@@ -275,8 +280,9 @@ func InvalidationBefore(unlinkedAt consent.Time, events EventsBetween) (at conse
 // predate the id's invalidation ended. The caller supplies it, because the id's own history doesn't
 // show when the other ids were unlinked.
 func LastSharedTime(unlinkedAt, sharedUntil consent.Time) SharedTime {
-	key := unlinkKey(unlinkedAt).exported(unlinkedAt)
-	return SharedTime{Key: key, At: max(sharedUntil, event.MinTime)}
+	return SharedTime{
+		Key: unlinkKey(unlinkedAt), At: max(sharedUntil, event.MinTime), OccurredAt: unlinkedAt,
+	}
 }
 
 // sharedUntil returns the last time, up to unlinkedAt, at which this id was still linked to another
@@ -285,9 +291,9 @@ func (c *FoldContext) sharedUntil(unlinkedAt consent.Time) consent.Time {
 	return c.sharedTimeOr(unlinkedAt, unlinkKey(unlinkedAt))
 }
 
-// MayBeGivenUp reports whether the id may have been reassigned: all its consents were invalidated
-// at some time.
-func (r Record) MayBeGivenUp() bool { return r.allInvalidatedAt() != 0 }
+// MayBeReassigned reports whether the id may have been reassigned: all its consents were
+// invalidated at some time.
+func (r Record) MayBeReassigned() bool { return r.allInvalidatedAt() != 0 }
 
 // isUntimedFullReassignment is the legacy version of isFullReassignment, for unlinks that aren't
 // Timed. It accepts any delay after the invalidation, provided that there was no link in between.
@@ -305,7 +311,8 @@ func (r Record) isUsedSinceInvalidation() bool {
 	invalidatedAt := r.allInvalidatedAt()
 	return r.grantCount() > 0 || slices.ContainsFunc(r.facts(), func(word uint64) bool {
 		kind, _, at := factOf(word)
-		return (kind.isSharedAcrossIDs() || kind == factLastUsed) && consent.Time(at) > invalidatedAt
+		return (kind.isSharedAcrossIDs() || kind == factLastUsed) &&
+			consent.Time(at) > invalidatedAt
 	})
 }
 
@@ -343,7 +350,8 @@ func (s *statements) reassignedAtOnce() (instants []consent.Time) {
 
 	for i := range s.events {
 		e := &s.events[i]
-		if invalidatesAll(e) && unlinkedAt[e.OccurredAt] && isEffective(s.events, s.retractedBy, i) {
+		if invalidatesAll(e) && unlinkedAt[e.OccurredAt] &&
+			isEffective(s.events, s.retractedBy, i) {
 			instants = append(instants, e.OccurredAt)
 		}
 	}

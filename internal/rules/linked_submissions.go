@@ -37,8 +37,8 @@ type LinkedHistory interface {
 	// EventsWith returns the events with any of the given evidence references, which must be
 	// sorted. It may omit events other than consents, proofs and uses.
 	EventsWith(references []string) []*event.Event
-	// Erased has the same semantics as FoldContext.Erased.
-	Erased(ev *event.Event) consent.Time
+	// StoredTime has the same semantics as FoldContext.StoredTime.
+	StoredTime(key LookupKey) consent.Time
 }
 
 // Served returns the merged record from which the id's checks are answered. It is like
@@ -206,7 +206,8 @@ func (o *ownSubmissions) at(key grantKey) []consentEvent {
 			if !submits(ev, permission) {
 				continue
 			}
-			if replay := asConsent(ev, permission); o.History.Erased(replay) == key.at {
+			replay := asConsent(ev, permission)
+			if o.History.StoredTime(LookupKeyOf(replay)) == key.at {
 				consents = append(consents, replay)
 			}
 		}
@@ -316,7 +317,8 @@ func groupByReference(events []*event.Event) (grouped map[string][]*event.Event)
 
 // isKnown reports whether any current or removed event of the other id shares c's reference.
 func (m *submissionMatcher) isKnown(c consentEvent) bool {
-	return c.Evidence.Reference != "" && (len(m.eventsOf(c)) > 0 || m.other.Erased(c) != 0)
+	return c.Evidence.Reference != "" &&
+		(len(m.eventsOf(c)) > 0 || m.other.StoredTime(LookupKeyOf(c)) != 0)
 }
 
 // originalOf finds the earliest consent under the other id of which g is a replay. It is like
@@ -351,15 +353,19 @@ func (m *submissionMatcher) isUndatedHere(c consentEvent, at consent.Time) bool 
 
 // wasUndated reports whether the submission was imported without a date at or before the given
 // time. events are the history's events with the submission's reference.
-func wasUndated(c consentEvent, at consent.Time, events []*event.Event, history LinkedHistory) bool {
-	isFromList := func(e *event.Event) bool { return UndatedFormHash(e) != 0 && e.OccurredAt <= at }
+func wasUndated(
+	c consentEvent, at consent.Time, events []*event.Event, history LinkedHistory,
+) bool {
+	isFromList := func(e *event.Event) bool {
+		return UndatedSubmissionHash(e) != 0 && e.OccurredAt <= at
+	}
 	if slices.ContainsFunc(events, isFromList) {
 		return true
 	}
 
 	// The undated import may have been removed from the history. Ignore that for a consent from a
 	// TC string, whose replays are flagged as undated anyway.
-	listedAt := history.Erased(new(evidenceKey(c).undatedKey().exported(0)))
+	listedAt := history.StoredTime(evidenceKey(c).undatedKey())
 	return listedAt != 0 && listedAt <= at && !isFromString(c)
 }
 
@@ -380,7 +386,7 @@ func (m *submissionMatcher) findOriginal(
 
 	// No grant matches. The submission may have covered other permissions, or its grant was
 	// removed.
-	at = m.other.Erased(c)
+	at = m.other.StoredTime(LookupKeyOf(c))
 	for _, ev := range m.eventsOf(c) {
 		if ev.Kind == event.Granted || ev.Kind == event.EvidenceAdded {
 			at = earlier(at, ev.OccurredAt)
@@ -402,9 +408,10 @@ func (m *submissionMatcher) producedGrant(c consentEvent, theirs grant) bool {
 	}
 
 	isSubmitted := func(e *event.Event) bool {
-		return e.OccurredAt == theirs.at && submits(e, c.FormPermission())
+		return e.OccurredAt == theirs.at && submits(e, c.FirstPermission())
 	}
-	return slices.ContainsFunc(m.eventsOf(c), isSubmitted) || m.other.Erased(c) == theirs.at
+	return slices.ContainsFunc(m.eventsOf(c), isSubmitted) ||
+		m.other.StoredTime(LookupKeyOf(c)) == theirs.at
 }
 
 // isUnidentified reports whether a grant's consent came with neither a time nor a reference.
@@ -460,7 +467,7 @@ func (m *submissionMatcher) hasUnmatchedUse(c consentEvent, g grant, other Recor
 	return slices.ContainsFunc(events, func(use *event.Event) bool {
 		hadGrant := first < end && other.grant(first).at <= use.OccurredAt
 		lacksGrant := func(permission string) bool {
-			return (permission == c.FormPermission() && !hadGrant) || !isSubmitted(permission)
+			return (permission == c.FirstPermission() && !hadGrant) || !isSubmitted(permission)
 		}
 		return use.Kind == event.Used && slices.ContainsFunc(use.Scope.Permissions, lacksGrant) &&
 			!m.isRetracted(use)
@@ -496,7 +503,7 @@ func (m *submissionMatcher) hasUsedReplay(c consentEvent, r, other Record, index
 	for i, end := other.grantsOf(g.permission); i < end; i++ {
 		theirs := other.grant(i)
 		isReplay := func(e *event.Event) bool {
-			return e.OccurredAt == theirs.at && e.MayBeReplay() && submits(e, c.FormPermission())
+			return e.OccurredAt == theirs.at && e.MayBeReplay() && submits(e, c.FirstPermission())
 		}
 		if theirs.at <= g.at || !other.isUsed(i) || !slices.ContainsFunc(m.eventsOf(c), isReplay) {
 			continue

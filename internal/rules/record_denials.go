@@ -128,7 +128,8 @@ func (r Record) sharedDenials(denials []uint64, t *policy.Tenant) []uint64 {
 		switch kind, id, at := factOf(word); {
 		case !kind.isSharedAcrossIDs():
 			// The fact isn't a blocking event, or applies only to this id, like a bounce.
-		case factEvents[kind] == event.Objected && r.isLiftedWholly(MarkKind(kind), id, consent.Time(at), t):
+		case factEvents[kind] == event.Objected &&
+			r.isLiftedWholly(MarkKind(kind), id, consent.Time(at), t):
 			// The objection was fully lifted. Lifted withdrawals and refusals are still shared,
 			// because the consents that they canceled stay canceled.
 		case kind == factErased:
@@ -155,19 +156,21 @@ func (r Record) sharedDenials(denials []uint64, t *policy.Tenant) []uint64 {
 }
 
 // isLiftedWholly reports whether a later revocation covers the objection's entire scope.
-func (r Record) isLiftedWholly(objection MarkKind, id event.NameID, at consent.Time, t *policy.Tenant) bool {
+func (r Record) isLiftedWholly(
+	objection MarkKind, id event.NameID, at consent.Time, t *policy.Tenant,
+) bool {
 	purpose, channel := tenantParts(t, id)
 	return r.mark(liftedBy[objection][0], id, purpose, channel) > at
 }
 
-// tenantParts returns the NameIDs of a permission's purpose and channel. It looks them up in the policy
-// if t.Names is nil, as it is in an in-process cache.
+// tenantParts returns the NameIDs of a permission's purpose and channel. It looks them up in the
+// policy if t.Names is nil, as it is in an in-process cache.
 func tenantParts(t *policy.Tenant, permission event.NameID) (purpose, channel event.NameID) {
 	if t.Names != nil || t.Policy == nil {
 		return t.Names.Parts(permission)
 	}
-	if i, found := t.Policy.ByID[permission]; found {
-		return t.Policy.Permissions[i].PurposeID, t.Policy.Permissions[i].ChannelID
+	if p := t.Policy.PermissionByID(permission); p != nil {
+		return p.PurposeID, p.ChannelID
 	}
 	return 0, 0
 }
@@ -284,7 +287,8 @@ func (m *denialMerger) keepEndsOfDenied() {
 		// given.
 		_, expiresAt := m.record.limits(g.permission, position)
 		expiresAt = m.retainedEndDate(g, expiresAt)
-		pauseEnd := m.record.endIfPaused(policy.ScopeID{g.permission, purpose}, position, g.at)
+		scope := policy.ScopeID{ID: g.permission, PurposeID: purpose}
+		pauseEnd := m.record.endIfPaused(scope, position, g.at)
 		known := consent.Time(m.record.fact(factEnded, g.permission))
 		m.setOrDrop(factEnded, g.permission, earlier(known, earlier(expiresAt, pauseEnd)))
 	}

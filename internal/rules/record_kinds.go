@@ -56,15 +56,17 @@ var factEvents = [factKinds]event.Kind{
 	MarkLiftedProfiling:    event.ObjectionLifted,
 }
 
-// IsOptOut reports whether facts of this kind store the time of an opt-out.
-func (k factKind) isOptOut() bool { return factEvents[k].Rule().By == event.BySubject }
+// isOptOut reports whether facts of this kind store the time of an opt-out.
+func (k factKind) isOptOut() bool { return factEvents[k].IsOptOut() }
 
 // isSharedAcrossIDs reports whether facts of this kind store the time of a blocking event that
 // applies to all of a person's ids.
-func (k factKind) isSharedAcrossIDs() bool { return factEvents[k].Rule().By >= event.ByAuthority }
+func (k factKind) isSharedAcrossIDs() bool { return factEvents[k].IsShared() }
 
 // eachCovered calls visit for each grant in the scope of a blocking event.
-func (r Record) eachCovered(denial *event.Event, n *event.Names, visit func(permission string, at consent.Time)) {
+func (r Record) eachCovered(
+	denial *event.Event, n *event.Names, visit func(permission string, at consent.Time),
+) {
 	for i := range r.grantCount() {
 		consent := r.grant(i)
 		if _, name := n.Name(consent.permission); denial.Covers(name) {
@@ -91,7 +93,7 @@ func (r Record) LaterConsents(denial event.Event, n *event.Names) (later []event
 		if last := len(later) - 1; last >= 0 && later[last].Permission == permission {
 			later[last].At = at
 		} else {
-			later = append(later, event.LaterConsent{permission, at})
+			later = append(later, event.LaterConsent{Permission: permission, At: at})
 		}
 	})
 	return later

@@ -157,7 +157,8 @@ func (f *refFacts) saidAfterErasure() []refFact {
 }
 
 func (fact refFact) onlyAllows() bool {
-	return fact.value == event.RelationshipCustomer || fact.value == true && fact.field != "Business"
+	return fact.value == event.RelationshipCustomer ||
+		fact.value == true && fact.field != "Business"
 }
 
 // isLimitedBy reports whether a fact takes permissions away.
@@ -167,7 +168,7 @@ func (f *refFacts) isLimitedBy(fact refFact) bool {
 		return false
 	case "BirthDate":
 		born, _ := fact.value.(event.Date)
-		return f.current(fact.field) == nil || event.DateValue(&born) > event.DateValue(&f.birth)
+		return f.current(fact.field) == nil || dateValue(&born) > dateValue(&f.birth)
 	default:
 		return !fact.onlyAllows()
 	}

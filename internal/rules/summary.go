@@ -13,8 +13,7 @@ import (
 // "forms/8812", to a few flags and times. This file builds summaries, and summary_fold.go folds
 // events with them.
 //
-// There are several kinds of entries, distinguished by their keys. Each kind has its own flags,
-// defined below. The flag sets overlap, because the released SummaryFlags type has only eight bits.
+// There are several kinds of entries, distinguished by their keys. Each kind has its own flags.
 // Per-source entries are defined in summary_sources.go.
 
 // SummaryKey identifies an entry of a summary. Callers only compare, hash and store keys.
@@ -27,55 +26,61 @@ type SummaryKey struct {
 
 // SummaryEntry is the value stored under a SummaryKey. It is opaque to callers.
 type SummaryEntry struct {
-	Flags                SummaryFlags
+	Flags                summaryFlags
 	At                   consent.Time
 	ValidFrom, ExpiresAt consent.Time
 }
 
-// SummaryFlags describe the events that contributed to an entry.
-type SummaryFlags uint8
+// summaryFlags describe the events that contributed to an entry.
+type summaryFlags uint32
 
 // has reports whether any of the given flags is set.
-func (s SummaryEntry) has(flags SummaryFlags) bool { return s.Flags&flags != 0 }
+func (s SummaryEntry) has(flags summaryFlags) bool { return s.Flags&flags != 0 }
 
-// Flags of the entry that describes the whole history. Its At field is the time of the newest event
-// for which dependsOnConsents is true.
 const (
-	historyHasConsent    SummaryFlags = 1 << 0
-	historyHasRetraction SummaryFlags = 1 << 2
+	// The history entry describes the whole history. Its At field is the time of the newest event
+	// for which dependsOnConsents is true.
+
+	historyHasConsent summaryFlags = 1 << iota
+	historyHasSeveralConsents
+	historyHasRetraction
 	// historyIsNotPlain is set if the history has a consent with a start or end date, or an event
 	// that isn't a consent, a use or a blocking event.
-	historyIsNotPlain         SummaryFlags = 1 << 6
-	historyHasSeveralConsents SummaryFlags = 1 << 7
-)
+	historyIsNotPlain
 
-// Flags of a submission entry, which tracks the consents with one permission and evidence
-// reference. The entry's At field is their effective time. ValidFrom and ExpiresAt are the
-// narrowest validity dates that they were sent with.
-const (
-	submissionHasConsent SummaryFlags = 1 << 0
+	// A submission entry tracks the consents with one permission and evidence reference. Its At
+	// field is their effective time. ValidFrom and ExpiresAt are the narrowest validity dates that
+	// they were sent with.
+
+	submissionHasConsent
 	// submissionHasUnclearTime is set if a replay can't simply be backdated to the entry's time,
 	// because the consent was imported without a date, or was resent with an explicit time.
-	submissionHasUnclearTime SummaryFlags = 1 << 1
-	submissionHasRetraction  SummaryFlags = 1 << 2 // an event with this reference was retracted
-	submissionIsConfirmed    SummaryFlags = 1 << 3
-	submissionIsNamed        SummaryFlags = 1 << 4 // referenced by a confirmation, proof or use
-	submissionIsInvalid      SummaryFlags = 1 << 5 // the consent was invalid
-)
+	submissionHasUnclearTime
+	submissionHasRetraction // an event with this reference was retracted
+	submissionIsConfirmed
+	submissionIsNamed   // referenced by a confirmation, proof or use
+	submissionIsInvalid // the consent was invalid
 
-// Flags of an evidence entry, which tracks a consent without a reference, a revocation with a
-// reference, or a guardian's authorization. These entries store no times.
-const (
-	evidenceIsSeen      SummaryFlags = 1 << 0
-	evidenceIsRetracted SummaryFlags = 1 << 2 // the original was retracted
-)
+	// An evidence entry tracks a consent without a reference, a revocation with a reference, or a
+	// guardian's authorization. It stores no times.
 
-// Flags of a content entry, which is keyed by an event's content hash. Its At field is the time of
-// the first event with that content.
-const (
-	contentIsSeen      SummaryFlags = 1 << 0
-	contentHasUndated  SummaryFlags = 1 << 1 // an undated event had this content
-	contentIsRetracted SummaryFlags = 1 << 2 // the first event with this content was retracted
+	evidenceIsSeen
+
+	// A content entry is keyed by an event's content hash. Its At field is the time of the first
+	// event with that content.
+
+	contentIsSeen
+	contentHasUndated  // an undated event had this content
+	contentIsRetracted // the first event with this content was retracted
+
+	// A per-source entry covers all events that map to its key. Its At field is the time of the
+	// newest one.
+
+	sourceIsSeen
+	sourceHasRetraction // one of the entry's events was retracted
+	// sourceTimeMayBeReplay is set if the event at SummaryEntry.At may be a replay of an older one.
+	// The source's latest value then can't be read from that event.
+	sourceTimeMayBeReplay
 )
 
 // historyKey returns the key of the entry for the whole history.
@@ -116,7 +121,7 @@ func SummaryKeys(e *event.Event) []SummaryKey {
 	return slices.Concat(keys, sourceKeys(e), dependentKeys(e), []SummaryKey{lastNonLinkKey()})
 }
 
-// entryKeysOf holds an event's evidence and content keys. They are computed once per event, because
+// entryKeys holds an event's evidence and content keys. They are computed once per event, because
 // the content key requires hashing.
 type entryKeys struct {
 	named []SummaryKey // keys derived from the event's evidence
@@ -159,7 +164,8 @@ func namedKeys(e *event.Event) (keys []SummaryKey) {
 
 // isAboutConsent reports whether the event is a consent, or its confirmation, proof or use.
 func isAboutConsent(e *event.Event) bool {
-	return e.Kind == event.Granted || e.Kind == event.Confirmed || e.Kind == event.EvidenceAdded || e.Kind == event.Used
+	return e.Kind == event.Granted || e.Kind == event.Confirmed ||
+		e.Kind == event.EvidenceAdded || e.Kind == event.Used
 }
 
 // dependsOnConsents reports whether the event's effect depends on which grants exist at its time.
@@ -207,16 +213,14 @@ func (f *foldState) updateSummary(
 			if f.references[key.Reference] {
 				entry.Flags = evidenceIsSeen
 			}
-		case isRetracted && !entry.has(evidenceIsSeen):
-			entry.Flags = evidenceIsSeen | evidenceIsRetracted
 		default:
-			entry.Flags |= evidenceIsSeen
+			entry.Flags = evidenceIsSeen
 		}
 		summary[key] = entry
 	}
 }
 
-// nextHistoryEntry returns the history-wide entry updated for event.
+// nextHistoryEntry returns the history-wide entry updated for ev.
 func nextHistoryEntry(ev *event.Event, entry SummaryEntry) SummaryEntry {
 	if ev.Kind == event.Retracted {
 		entry.Flags |= historyHasRetraction
@@ -243,7 +247,7 @@ func nextHistoryEntry(ev *event.Event, entry SummaryEntry) SummaryEntry {
 	return entry
 }
 
-// nextContentEntry adds event to the summary entry for its content hash, and returns the result.
+// nextContentEntry adds ev to the summary entry for its content hash, and returns the result.
 func nextContentEntry(ev *event.Event, entry SummaryEntry, isRetracted bool) SummaryEntry {
 	// Only the first event with this content sets the flag. Later ones are replays, which count as
 	// retracted if the first one is.
@@ -287,7 +291,7 @@ func (f *foldState) nextSubmissionEntry(
 }
 
 // submissionFlags returns the flags that the event sets on its submission's entry.
-func submissionFlags(e *event.Event) SummaryFlags {
+func submissionFlags(e *event.Event) summaryFlags {
 	switch {
 	case e.Kind == event.Confirmed:
 		return submissionIsConfirmed | submissionIsNamed

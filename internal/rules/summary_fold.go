@@ -209,7 +209,7 @@ func foldsAfter(e *event.Event, sameTime []event.Event) bool {
 // isOtherPartOf reports whether two events with the same reference are parts of one consent that
 // was split by permission, as RecordSignal does. They must share no permission, and have the same
 // sort rank.
-func isOtherPartOf(e *event.Event, other *event.Event) bool {
+func isOtherPartOf(e, other *event.Event) bool {
 	isShared := func(name string) bool { return slices.Contains(other.Scope.Permissions, name) }
 	areConsents := e.Kind == event.Granted && other.Kind == event.Granted && !e.IsDenial()
 	return areConsents && e.Rank() == other.Rank() &&
@@ -227,7 +227,9 @@ func replaysContent(e *event.Event, entry SummaryEntry) bool {
 }
 
 // effectOfReplay returns the effect of an exact replay whose original occurred at originalAt.
-func (c *FoldContext) effectOfReplay(r Record, ev event.Event, originalAt consent.Time) event.Effect {
+func (c *FoldContext) effectOfReplay(
+	r Record, ev event.Event, originalAt consent.Time,
+) event.Effect {
 	ev.OccurredAt = originalAt
 	return c.exactReplayEffect(r, []event.Event{ev}, 0)
 }
@@ -303,7 +305,7 @@ func (c *FoldContext) hasUnclearTarget(
 	}
 }
 
-// hasUnclearOriginal reports whether event may replay an earlier event whose time and state can't
+// hasUnclearOriginal reports whether ev may replay an earlier event whose time and state can't
 // be determined from the summary entry.
 func hasUnclearOriginal(ev *event.Event, key *SummaryKey, entry SummaryEntry) bool {
 	switch {
@@ -323,7 +325,9 @@ func hasUnclearOriginal(ev *event.Event, key *SummaryKey, entry SummaryEntry) bo
 }
 
 // isNoOpReplay reports whether a replayed consent is guaranteed to be a no-op.
-func isNoOpReplay(r Record, ev *event.Event, originalAt consent.Time, eventsAt func(consent.Time) []event.Event) bool {
+func isNoOpReplay(
+	r Record, ev *event.Event, originalAt consent.Time, eventsAt func(consent.Time) []event.Event,
+) bool {
 	switch {
 	case originalAt <= max(r.ErasedAt(), r.ReassignedAt()):
 		// The original was never applied, or was removed by an erasure or reassignment.
@@ -366,9 +370,9 @@ func (c *FoldContext) hasErased(ev *event.Event) bool {
 	}
 
 	// Removed proofs, attributes and revocations without a reference are remembered under separate
-	// lookup keys: see Event.Traces.
-	hasTrace := func(key lookupKey) bool { return c.traceTime(key) != 0 }
-	if ev.LacksTime() && slices.ContainsFunc(traceKeys(ev, Removal{}), hasTrace) {
+	// lookup keys: see Traces.
+	hasTrace := func(key LookupKey) bool { return c.storedTime(key) != 0 }
+	if ev.LacksTime() && slices.ContainsFunc(Traces(ev, Removal{}), hasTrace) {
 		return true
 	}
 
@@ -379,9 +383,10 @@ func (c *FoldContext) hasErased(ev *event.Event) bool {
 	}
 
 	// Also report a match if the submission's short hash collides with an erased submission's.
-	hash := FormHash(ev)
-	hasSameHash := func(erased ErasedForm) bool { return erased.Hash == hash }
-	return hash != 0 && c.ErasedForms != nil && slices.ContainsFunc(c.ErasedForms(), hasSameHash)
+	hash := SubmissionHash(ev)
+	hasSameHash := func(erased ErasedSubmission) bool { return erased.Hash == hash }
+	return hash != 0 && c.ErasedSubmissions != nil &&
+		slices.ContainsFunc(c.ErasedSubmissions(), hasSameHash)
 }
 
 // loadFromSummary restores the submission and reference state for the given keys, as if the whole
@@ -411,7 +416,8 @@ func (f *foldState) loadFromSummary(named []SummaryKey, summary map[SummaryKey]S
 // foldOutOfOrder implements FoldWithSummary for an out-of-order event. It applies a blocking event
 // or use directly to the record if the order doesn't matter.
 func foldOutOfOrder(
-	r Record, ev event.Event, c FoldContext, summary map[SummaryKey]SummaryEntry, sameTime []event.Event,
+	r Record, ev event.Event, c FoldContext, summary map[SummaryKey]SummaryEntry,
+	sameTime []event.Event,
 ) (next Record, effect event.Effect, originalAt consent.Time, isEnough bool) {
 	// The history is needed if the event has no explicit time, or if an erasure or retraction may
 	// apply to it.
@@ -467,7 +473,7 @@ func (c *FoldContext) orderMatters(
 	case history.At >= ev.OccurredAt:
 		// A late withdrawal must not cancel a newer consent.
 		return true
-	case r.HasLiftings() && len(r.termFacts()) > 0:
+	case r.HasRevocations() && len(r.termFacts()) > 0:
 		// The record has both revoked opt-outs and consents with start or end dates. Which dates
 		// outlive a blocking event depends on which revocations came before it (see coveredEnds).
 		return true

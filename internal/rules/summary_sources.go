@@ -16,16 +16,6 @@ import (
 // ofSource is a bit in SummaryKey.Kind that marks the per-source entries defined in this file.
 const ofSource event.Kind = 0x80
 
-// Flags of a per-source SummaryEntry. Such an entry covers all events that map to its key, and its
-// At field is the time of the newest one.
-const (
-	sourceIsSeen        SummaryFlags = 1 << 0
-	sourceHasRetraction SummaryFlags = 1 << 2 // one of the entry's events was retracted
-	// sourceTimeMayBeReplay is set if the event at SummaryEntry.At may be a replay of an older one.
-	// The source's latest value then can't be read from that event.
-	sourceTimeMayBeReplay SummaryFlags = 1 << 7
-)
-
 // sourceKeys returns the keys of the per-source entries that the event updates.
 func sourceKeys(e *event.Event) (keys []SummaryKey) {
 	// A source's revocable blocking events, and its revocations without a reference, share the key
@@ -42,7 +32,7 @@ func sourceKeys(e *event.Event) (keys []SummaryKey) {
 		}
 	case e.Kind == event.EvidenceAdded:
 		for _, part := range e.SplitByPermission() {
-			encoded := statementKey(&part).id
+			encoded := statementKey(&part).Reference
 			keys = append(keys, SummaryKey{Kind: ofSource, Reference: encoded})
 		}
 	case isBareRevocation(e):
@@ -71,9 +61,8 @@ func dependentKeys(e *event.Event) (keys []SummaryKey) {
 		return []SummaryKey{{Kind: ofSource | event.Unlinked}}
 	}
 
-	// Iterate over the kinds instead of the map, for a deterministic order.
 	for revocation := event.Granted; revocation <= event.Unlinked; revocation++ {
-		if slices.Contains(event.ComparedKinds[revocation], e.Kind) {
+		if slices.Contains(revocation.ComparedKinds(), e.Kind) {
 			keys = append(keys, SummaryKey{Kind: ofSource | revocation, Source: e.Evidence.Source})
 		}
 	}
@@ -82,7 +71,9 @@ func dependentKeys(e *event.Event) (keys []SummaryKey) {
 
 // changesLaterEvents reports whether an out-of-order event precedes one that depends on it (see
 // dependentKeys).
-func (c *FoldContext) changesLaterEvents(ev *event.Event, summary map[SummaryKey]SummaryEntry) bool {
+func (c *FoldContext) changesLaterEvents(
+	ev *event.Event, summary map[SummaryKey]SummaryEntry,
+) bool {
 	isLater := func(key SummaryKey) bool { return summary[key].At >= ev.OccurredAt }
 	return slices.ContainsFunc(dependentKeys(ev), isLater)
 }
@@ -91,12 +82,12 @@ func (c *FoldContext) changesLaterEvents(ev *event.Event, summary map[SummaryKey
 // specific to the event's source and scope, and to the given evidence reference.
 func sourceAttributeKeys(e *event.Event, reference string) (keys []SummaryKey) {
 	scope := scopeText(&e.Scope)
-	for field := range e.Attributes.Fields().Each {
+	for field := range presentFields(&e.Attributes).each {
 		// If a birth date or country has no source, it can only be a replay of an event with the
 		// same value (see lastValue). So each value gets its own key.
 		topic := scope
 		if hasAmbiguousSource(e, field) {
-			topic += strconv.Itoa(e.Attributes.Value(field))
+			topic += strconv.Itoa(fieldValue(&e.Attributes, field))
 		}
 		keys = append(keys, sourceAttributeKey(e.Evidence.Source, reference, field, topic))
 	}
@@ -106,7 +97,7 @@ func sourceAttributeKeys(e *event.Event, reference string) (keys []SummaryKey) {
 // sourceAttributeKey returns the summary key for one attribute from one source. It stores field in
 // SummaryKey.Method and topic in SummaryKey.Permission, which is safe because keys are only
 // compared, never interpreted.
-func sourceAttributeKey(source, reference string, field event.AttributeField, topic string) SummaryKey {
+func sourceAttributeKey(source, reference string, field attributeField, topic string) SummaryKey {
 	return SummaryKey{
 		Kind:       ofSource | event.AttributesSet,
 		Source:     source,
@@ -142,12 +133,13 @@ func updateSourceEntries(e *event.Event, summary map[SummaryKey]SummaryEntry, is
 	}
 }
 
-// sourceReplayFromSummary uses the summary to determine whether event, the newest in its history,
-// repeats an earlier event from the same source. found describes the repeated attributes. If event
+// sourceReplayFromSummary uses the summary to determine whether ev, the newest in its history,
+// repeats an earlier event from the same source. found describes the repeated attributes. If ev
 // exactly repeats a revocation, liftedAt is that revocation's time. If isEnough is false, the
 // caller must read the full history instead.
 func (c *FoldContext) sourceReplayFromSummary(
-	r Record, ev *event.Event, summary map[SummaryKey]SummaryEntry, eventsAt func(consent.Time) []event.Event,
+	r Record, ev *event.Event, summary map[SummaryKey]SummaryEntry,
+	eventsAt func(consent.Time) []event.Event,
 ) (found *attributeReplay, liftedAt consent.Time, isEnough bool) {
 	isProof := ev.Kind == event.EvidenceAdded && ev.LacksTime()
 	mayBeReplay := isProof || mayReplaySource(ev)

@@ -33,57 +33,57 @@ const evidenceText = "consentd evidence, version 1"
 // formText is the domain separator for hashForm.
 const formText = "consentd evidence, version 2"
 
-// hashForm returns the keyed hash of an event's subject, kind, permission and reference. An event
-// with several permissions must be split first: see event.Event.SplitByPermission.
-func (p Pseudonymizer) hashForm(subject Key, e *event.Event) Key {
+// hashForm returns the keyed hash of a subject, and of a key's kind, permission and reference.
+func (p Pseudonymizer) hashForm(subject Key, k rules.LookupKey) Key {
 	var buf [usualIDBytes]byte
-	text := append(appendKey(append(buf[:0], formText...), subject), byte(e.Kind))
-	text = appendBytes(text, []byte(e.FormPermission()))
-	return p.hash(appendBytes(text, []byte(e.Evidence.Reference)))
+	text := append(appendKey(append(buf[:0], formText...), subject), byte(k.Kind))
+	text = appendBytes(text, []byte(k.Permission))
+	return p.hash(appendBytes(text, []byte(k.Reference)))
 }
 
-// hashEvidence returns the keyed hash of an event's kind, method, source and reference.
-func (p Pseudonymizer) hashEvidence(subject Key, e *event.Event) Key {
+// hashEvidence returns the keyed hash of a subject, and of a key's kind, method, source and
+// reference.
+func (p Pseudonymizer) hashEvidence(subject Key, k rules.LookupKey) Key {
 	var buf [usualIDBytes]byte
 	text := appendKey(append(buf[:0], evidenceText...), subject)
-	text = append(text, byte(e.Kind), byte(e.Evidence.Method))
-	text = appendBytes(text, []byte(e.Evidence.Source))
-	return p.hash(appendBytes(text, []byte(e.Evidence.Reference)))
+	text = append(text, byte(k.Kind), byte(k.Method))
+	text = appendBytes(text, []byte(k.Source))
+	return p.hash(appendBytes(text, []byte(k.Reference)))
 }
 
-// formEvidence converts the 16-bit hash of an erased consent (see rules.ErasedForm) to a Key, so
-// that it can be stored alongside the full 128-bit evidence hashes. The Key's first word is zero,
-// which distinguishes it from those hashes.
+// formEvidence converts the 16-bit hash of an erased consent (see rules.ErasedSubmission) to a Key,
+// so that it can be stored alongside the full 128-bit evidence hashes. The Key's first word is
+// zero, which distinguishes it from those hashes.
 func formEvidence(hash uint16) Key { return Key{0, uint64(hash)} }
 
 // isFormEvidence reports whether key was produced by formEvidence.
 func isFormEvidence(key Key) bool { return key[0] == 0 }
 
-// erasedAt implements rules.FoldContext.Erased: the returned function looks up the earliest time
-// of an erased event with the same evidence, or zero.
-func (txn *entryTxn) erasedAt(subject Key, s *pendingSubject) func(*event.Event) consent.Time {
-	return func(ev *event.Event) (first consent.Time) {
+// erasedAt implements rules.FoldContext.StoredTime: the returned function looks up the earliest
+// time stored under a key, or zero.
+func (txn *entryTxn) erasedAt(subject Key, s *pendingSubject) func(rules.LookupKey) consent.Time {
+	return func(key rules.LookupKey) (first consent.Time) {
 		if len(s.newHashes) == 0 && !txn.hasHashes(subject, s) {
 			return 0
 		}
-		return txn.state.pseudonyms.firstErased(subject, ev,
+		return txn.state.pseudonyms.firstErased(subject, key,
 			func(hash Key) consent.Time { return txn.evidence(subject, s, hash) })
 	}
 }
 
-// firstErased returns the earliest time of an erased copy of event, using timeOf to look up hashes.
+// firstErased returns the earliest time stored under key, using timeOf to look up hashes.
 // It tries both hashForm and hashEvidence, which early releases used. The old hashes can't be
 // migrated, because their events are gone.
 func (p Pseudonymizer) firstErased(
-	subject Key, ev *event.Event, timeOf func(hash Key) consent.Time,
+	subject Key, key rules.LookupKey, timeOf func(hash Key) consent.Time,
 ) consent.Time {
-	return earliest(timeOf(p.hashForm(subject, ev)), timeOf(p.hashEvidence(subject, ev)))
+	return earliest(timeOf(p.hashForm(subject, key)), timeOf(p.hashEvidence(subject, key)))
 }
 
-// erasedForms implements rules.FoldContext.ErasedForms: the returned function lists the 16-bit
-// hashes of the subject's erased consents, each with its earliest time.
-func (txn *entryTxn) erasedForms(subject Key, s *pendingSubject) func() []rules.ErasedForm {
-	return func() []rules.ErasedForm {
+// erasedForms implements rules.FoldContext.ErasedSubmissions: the returned function lists the
+// 16-bit hashes of the subject's erased consents, each with its earliest time.
+func (txn *entryTxn) erasedForms(subject Key, s *pendingSubject) func() []rules.ErasedSubmission {
+	return func() []rules.ErasedSubmission {
 		if len(s.newHashes) == 0 && !txn.hasHashes(subject, s) {
 			return nil
 		}
@@ -112,10 +112,10 @@ func (txn *entryTxn) erasedForms(subject Key, s *pendingSubject) func() []rules.
 }
 
 // formList converts a map from formEvidence keys to timestamps into a list sorted by hash.
-func formList(firsts map[Key]consent.Time) (list []rules.ErasedForm) {
+func formList(firsts map[Key]consent.Time) (list []rules.ErasedSubmission) {
 	for _, key := range slices.SortedFunc(maps.Keys(firsts), compareKeys) {
 		hash := uint16(key[1])
-		list = append(list, rules.ErasedForm{Hash: hash, At: firsts[key]})
+		list = append(list, rules.ErasedSubmission{Hash: hash, At: firsts[key]})
 	}
 	return list
 }
@@ -179,11 +179,11 @@ func keepHashes(
 	keepSubmissionHashes(txn, key, s, ev, recorded)
 
 	for _, trace := range rules.Traces(ev, why) {
-		hash := txn.state.pseudonyms.hashForm(key, &trace)
+		hash := txn.state.pseudonyms.hashForm(key, trace)
 
 		// Keep the earliest time for each hash, because replays are backdated to their original.
-		if first := txn.evidence(key, s, hash); first == 0 || first > trace.OccurredAt {
-			s.keepEvidence(hash, trace.OccurredAt, recorded)
+		if first := txn.evidence(key, s, hash); first == 0 || first > ev.OccurredAt {
+			s.keepEvidence(hash, ev.OccurredAt, recorded)
 		}
 	}
 }
@@ -216,21 +216,22 @@ func eraseEvidence(
 func keepSubmissionHashes(
 	txn *entryTxn, subject Key, s *pendingSubject, ev *event.Event, recorded consent.Time,
 ) {
-	var added []rules.ErasedForm
+	var added []rules.ErasedSubmission
 	keepForm := func(hash uint16, at consent.Time) {
 		if hash == 0 {
 			return
 		}
 		if first := txn.evidence(subject, s, formEvidence(hash)); first == 0 || first > at {
 			s.keepEvidence(formEvidence(hash), at, recorded)
-			added = append(added, rules.ErasedForm{Hash: hash, At: at})
+			added = append(added, rules.ErasedSubmission{Hash: hash, At: at})
 		}
 	}
 
 	for _, submission := range ev.ReplayableParts() {
 		at := submission.OccurredAt
-		if first := txn.erasedAt(subject, s)(&submission); first == 0 || first > at {
-			s.keepEvidence(txn.state.pseudonyms.hashForm(subject, &submission), at, recorded)
+		lookup := rules.LookupKeyOf(&submission)
+		if first := txn.erasedAt(subject, s)(lookup); first == 0 || first > at {
+			s.keepEvidence(txn.state.pseudonyms.hashForm(subject, lookup), at, recorded)
 		} else {
 			// The same event was already sent earlier, possibly under a linked id. Store that
 			// earlier time with the 16-bit hash below.
@@ -239,10 +240,10 @@ func keepSubmissionHashes(
 
 		// Records use 16-bit hashes to recognize replays under linked ids. The hash is zero unless
 		// the event is a consent with a reference.
-		keepForm(rules.FormHash(&submission), at)
+		keepForm(rules.SubmissionHash(&submission), at)
 
 		if ev.Kind == event.Granted {
-			keepForm(rules.UndatedFormHash(&submission), submission.OccurredAt)
+			keepForm(rules.UndatedSubmissionHash(&submission), submission.OccurredAt)
 		}
 	}
 	if len(added) == 0 {
@@ -250,9 +251,9 @@ func keepSubmissionHashes(
 	}
 
 	// Pass only the added hashes. The record already contains the others, possibly thousands.
-	s.record = s.record.WithErasedForms(rules.FoldContext{
-		Index:       txn.index,
-		ErasedForms: func() []rules.ErasedForm { return added },
+	s.record = s.record.WithErasedSubmissions(rules.FoldContext{
+		Index:             txn.index,
+		ErasedSubmissions: func() []rules.ErasedSubmission { return added },
 	})
 }
 

@@ -245,7 +245,7 @@ func (txn *entryTxn) loadEvent(subject *pendingSubject, key, value []byte) error
 	// an import has to find it. Setting minSummarized to unlimited disables the skipping of
 	// duplicates.
 	mayBeInRun := isReadable && header.recordings == nil && txn.minSummarized != unlimited
-	isEqual := mayBeInRun && event.IsEncodedRepeat(encoded, run.first)
+	isEqual := mayBeInRun && event.IsEncodedReplay(encoded, run.first)
 	if isEqual && !subject.arrivedBeforeRun(key) && !txn.isRetracted(subject, key, encoded) {
 		// Buffer this duplicate in place of the previous one, because only the last is loaded.
 		run.leftOut = run.leftOut || len(run.key) > 0
@@ -424,7 +424,7 @@ func (txn *entryTxn) loadSkippedRepeats(
 	// all events that this one may repeat, including erased ones.
 	times := []consent.Time{ev.OccurredAt}
 	for _, submission := range ev.SplitByPermission() {
-		times = append(times, foldCtx.Erased(&submission))
+		times = append(times, foldCtx.StoredTime(rules.LookupKeyOf(&submission)))
 		for i := range subject.history {
 			if rules.IsReplayOf(&submission, subject.history[i].event) {
 				times = append(times, subject.history[i].at)

@@ -224,6 +224,7 @@ func TestRefusalUnderOneIDReachesAll(t *testing.T) {
 		write(KeyedEvent{other, consented}, KeyedEvent{said, consented})
 		p := *f.store.Head().Tenants[testTenant].Policy.Permission(permission)
 		p.Bases = []consent.Basis{consent.BasisConsent, consent.BasisPublicTask}
+		p.Prepared = policy.Prepared{}
 		for _, key := range []Key{said, other} {
 			if d := rules.Decide(&p, f.record(key), rules.Question{}, f.stamp+second); d.Allowed {
 				rt.Fatalf("Decide(%v) after a guardian's refusal = %+v, want DENY", key, d)
@@ -275,8 +276,8 @@ func (r linkReference) linkedID(l link, shared rules.Record) rules.LinkedID {
 			history.events = append(history.events, backend.RecordedEvent{Event: e})
 		}
 	}
-	history.erased = func(e *event.Event) (at consent.Time) {
-		r.f.withFoldContext(l.Key, func(in rules.FoldContext) { at = in.Erased(e) })
+	history.erased = func(key rules.LookupKey) (at consent.Time) {
+		r.f.withFoldContext(l.Key, func(in rules.FoldContext) { at = in.StoredTime(key) })
 		return at
 	}
 	return rules.LinkedID{Record: shared, History: history}
