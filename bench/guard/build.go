@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path"
@@ -22,8 +21,24 @@ import (
 // side is one of the source trees being compared, with its test binaries and benchmark results.
 type side struct {
 	name           string // set only if the tree is a copy of an earlier commit
+	isRelease      bool   // the commit is the last release
 	tree, binaries string
 	outcomes       []outcome
+}
+
+// dirOf returns the directory that holds a package of the working tree in this tree, or "" if an
+// earlier commit lacks the package.
+func (s *side) dirOf(pkg string) string {
+	if s.name == "" {
+		return pkg
+	}
+
+	for _, dir := range []string{pkg, formerDirs[pkg]} {
+		if dir != "" && exists(filepath.Join(s.tree, dir)) {
+			return dir
+		}
+	}
+	return ""
 }
 
 // link builds the suites' test binaries. A nonzero layout seeds a random function order, because
@@ -34,24 +49,23 @@ func (s *side) link(ctx context.Context, suites []suite, layout int) error {
 		"-ldflags=-s -w -randlayout=" + strconv.Itoa(layout), "-c", "-o", s.binaries + "/",
 	}
 	for _, suite := range suites {
-		arg := "./" + suite.pkg
-		if !slices.Contains(args, arg) && exists(filepath.Join(s.tree, suite.pkg)) {
-			args = append(args, arg)
+		if dir := s.dirOf(suite.pkg); dir != "" && !slices.Contains(args, "./"+dir) {
+			args = append(args, "./"+dir)
 		}
 	}
 	_, err := output(ctx, s.tree, cmp.Or(os.Getenv("GO"), "go"), args...)
 	return err
 }
 
-// buildEarlier builds the test binaries for the last release and, optionally, for the given commit.
-// If the release is missing, as in a shallow clone, it logs a message and skips it.
-func buildEarlier(ctx context.Context, w io.Writer, against, scratch string) ([]*side, error) {
-	var commits []string
-	if release, err := resolve(ctx, released.Last); err == nil {
-		commits = append(commits, release)
-	} else {
-		fmt.Fprintf(w, "bench-guard: skipping release %s: not found in this clone\n", released.Last)
+// buildEarlier builds the test binaries for a release and, optionally, for another commit.
+func buildEarlier(ctx context.Context, release, against, scratch string) ([]*side, error) {
+	releaseCommit, err := resolve(ctx, release)
+	if err != nil {
+		return nil, fmt.Errorf("release %s is not in this clone: run git fetch --unshallow: %w",
+			release, err)
 	}
+
+	commits := []string{releaseCommit}
 	if against != "" {
 		commit, err := resolve(ctx, against)
 		if err != nil {
@@ -66,6 +80,7 @@ func buildEarlier(ctx context.Context, w io.Writer, against, scratch string) ([]
 		if err != nil {
 			return nil, fmt.Errorf("can't build the benchmarks of commit %.12s: %w", commit, err)
 		}
+		s.isRelease = commit == releaseCommit
 		sides = append(sides, s)
 	}
 	return sides, nil
@@ -99,17 +114,20 @@ func resolve(ctx context.Context, commit string) (string, error) {
 // unit.
 type outcome map[string]map[string]float64
 
-// run runs the suites once with the given GOMAXPROCS, and skips any that the tree lacks. GC is off,
-// because its timing depends on unrelated allocations. The allocated bytes reflect its cost.
+// run runs the suites once with the given GOMAXPROCS. GC is off, because its timing depends on
+// unrelated allocations. The allocated bytes reflect its cost.
+//
+// A suite that the tree lacks has no results, which judge and checkPairs report.
 func (s *side) run(ctx context.Context, suites []suite, processors int) (outcome, error) {
 	o := outcome{}
 	for _, suite := range suites {
-		binary := filepath.Join(s.binaries, path.Base(suite.pkg)+".test")
-		if !exists(binary) {
+		dir := s.dirOf(suite.pkg)
+		binary := filepath.Join(s.binaries, path.Base(dir)+".test")
+		if dir == "" || !exists(binary) {
 			continue
 		}
 
-		printed, err := output(ctx, filepath.Join(s.tree, suite.pkg),
+		printed, err := output(ctx, filepath.Join(s.tree, dir),
 			"env", "GOGC=off", "GOMEMLIMIT=2GiB", binary, "-test.run=^$", "-test.short",
 			"-test.benchmem", "-test.timeout=5m", "-test.cpu="+strconv.Itoa(processors),
 			"-test.bench="+suite.pattern, "-test.benchtime="+suite.times,

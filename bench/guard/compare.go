@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -61,6 +62,32 @@ func judge(here, before []outcome, comparisons []comparison) ([]row, error) {
 		}
 	}
 	return rows, nil
+}
+
+// checkPairs returns an error for each benchmark that only one of the working tree and the last
+// release has measured, unless it is listed as unpaired. A listed benchmark that both have measured
+// is an error too, so that the list can't outlive its release.
+func checkPairs(here, release outcome, unpaired []string) error {
+	all := maps.Clone(here)
+	maps.Copy(all, release)
+
+	var problems []error
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		isListed := slices.Contains(unpaired, name)
+		switch {
+		case isListed && here[name] != nil && release[name] != nil:
+			problems = append(problems, fmt.Errorf("benchmark %s is in both trees: delete it "+
+				"from unpairedBenchmarks in bench/guard/suites.go", name))
+		case isListed:
+		case release[name] == nil:
+			problems = append(problems, fmt.Errorf("the last release lacks benchmark %s: update "+
+				"formerDirs or unpairedBenchmarks in bench/guard/suites.go", name))
+		case here[name] == nil:
+			problems = append(problems, fmt.Errorf("only the last release has benchmark %s: "+
+				"restore it, or add it to unpairedBenchmarks in bench/guard/suites.go", name))
+		}
+	}
+	return errors.Join(problems...)
 }
 
 func missingError(name string) error {

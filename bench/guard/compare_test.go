@@ -2,8 +2,9 @@ package main
 
 import (
 	"bytes"
-	"io"
+	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 
@@ -117,6 +118,43 @@ func TestJudgeRequiresABaseline(t *testing.T) {
 	}
 }
 
+func TestCheckPairs(t *testing.T) {
+	one := outcome{"store.Get": {}}
+	two := outcome{"store.Get": {}, "store.Put": {}}
+	put := []string{"store.Put"}
+
+	for _, tt := range []struct {
+		name          string
+		here, release outcome
+		unpaired      []string
+		wantErr       string
+	}{
+		{"the same", two, two, nil, ""},
+		{"added", two, one, nil, "release lacks benchmark store.Put"},
+		{"added and listed", two, one, put, ""},
+		{"removed", one, two, nil, "only the last release has benchmark store.Put"},
+		{"removed and listed", one, two, put, ""},
+		{"another one listed", two, outcome{}, put, "release lacks benchmark store.Get"},
+		{"listed but paired", two, two, put, "store.Put is in both trees"},
+	} {
+		err := checkPairs(tt.here, tt.release, tt.unpaired)
+		if (err == nil) != (tt.wantErr == "") || !strings.Contains(fmt.Sprint(err), tt.wantErr) {
+			t.Errorf("checkPairs(%s) = %v, want error %q", tt.name, err, tt.wantErr)
+		}
+	}
+}
+
+func TestOnlyTheReleaseNeedsEveryBenchmark(t *testing.T) {
+	here := &side{outcomes: turns(0, 0, 200)}
+	for _, isRelease := range []bool{false, true} {
+		earlier := &side{isRelease: isRelease, outcomes: []outcome{{}}}
+		if _, err := judgeAgainst(here, earlier, []comparison{toMap}); (err != nil) != isRelease {
+			t.Errorf("judgeAgainst(no results, isRelease %t) = %v, want an error only for the "+
+				"release", isRelease, err)
+		}
+	}
+}
+
 // TestEarlierCommitHasToBuild uses a repository whose only commit doesn't compile.
 func TestEarlierCommitHasToBuild(t *testing.T) {
 	testlong.SkipUnlessFull(t)
@@ -128,10 +166,15 @@ func TestEarlierCommitHasToBuild(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for commit, want := range map[string]string{"HEAD": "undefined: y", "none": "unknown commit"} {
-		_, err := buildEarlier(t.Context(), io.Discard, commit, t.TempDir())
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("buildEarlier(%q) = %v, want an error containing %q", commit, err, want)
+	for _, tt := range []struct{ release, against, want string }{
+		{"HEAD", "", "undefined: y"},
+		{"HEAD", "none", "unknown commit"},
+		{"none", "", "not in this clone"},
+	} {
+		_, err := buildEarlier(t.Context(), tt.release, tt.against, t.TempDir())
+		if err == nil || !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("buildEarlier(%q, %q) = %v, want an error containing %q",
+				tt.release, tt.against, err, tt.want)
 		}
 	}
 }
@@ -200,14 +243,17 @@ func TestSuiteRuns(t *testing.T) {
 	}
 }
 
-// TestSuitesAndComparisons checks that every compared benchmark belongs to exactly one suite.
+// TestSuitesAndComparisons checks that every benchmark belongs to exactly one suite.
 func TestSuitesAndComparisons(t *testing.T) {
+	names := slices.Clone(parallelBenchmarks)
 	for _, c := range comparisons {
-		for _, name := range []string{c.name, c.baseline} {
-			if len(suitesOf([]string{name})) != 1 {
-				t.Errorf("suitesOf(%q) returned %d suites, want 1",
-					name, len(suitesOf([]string{name})))
-			}
+		names = append(names, c.name, c.baseline)
+	}
+
+	suites := slices.Concat(speedSuites, parallelSuites)
+	for _, name := range names {
+		if got := suitesOf(suites, []string{name}); len(got) != 1 {
+			t.Errorf("suitesOf(%q) = %v, want one suite", name, got)
 		}
 	}
 }

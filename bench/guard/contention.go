@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"runtime"
-	"strings"
 	"text/tabwriter"
 
 	"github.com/consentd/consentd/internal/test/testparallel"
@@ -13,8 +12,17 @@ import (
 
 // parallelBenchmarks run the same operation on one CPU, and on all CPUs at once.
 var parallelBenchmarks = []string{
-	"cache.ParallelHit", "client.ParallelNearHit", "store.ParallelRecord", "consent.ParallelDecide",
+	"cache.ParallelHit", "client.ParallelNearHit", "store.ParallelRecord", "rules.ParallelDecide",
 	"server.ParallelCheck",
+}
+
+// parallelSuites run parallelBenchmarks.
+var parallelSuites = []suite{
+	{"cache", "^BenchmarkParallelHit$", "20x", "1"},
+	{"client", "^BenchmarkParallelNearHit$", "20x", "1"},
+	{"internal/store", "^BenchmarkParallelRecord$", "20x", "1"},
+	{"internal/rules", "^BenchmarkParallelDecide$", "20x", "1"},
+	{"server", "^BenchmarkParallelCheck$", "20x", "1"},
 }
 
 // contentionTurns is how many times a benchmark may be measured before it fails for exceeding its
@@ -46,7 +54,7 @@ func guardContention(ctx context.Context, w io.Writer, s *side) ([]contention, e
 		names    = parallelBenchmarks
 	)
 	for turn := 0; turn < contentionTurns && len(names) > 0; turn++ {
-		o, err := s.run(ctx, parallelSuites(names), processors)
+		o, err := s.run(ctx, suitesOf(parallelSuites, names), processors)
 		if err != nil {
 			return nil, err
 		}
@@ -66,15 +74,6 @@ func guardContention(ctx context.Context, w io.Writer, s *side) ([]contention, e
 
 	showContention(w, rows, processors)
 	return high, nil
-}
-
-func parallelSuites(benchmarks []string) []suite {
-	var all []suite
-	for _, name := range benchmarks {
-		pkg, function, _ := strings.Cut(name, ".")
-		all = append(all, suite{pkg, "^Benchmark" + function + "$", "20x", "1"})
-	}
-	return all
 }
 
 // judgeContention returns the contention of each benchmark, or an error if one is missing. It uses

@@ -5,7 +5,8 @@
 // Each ratio to the baseline has a fixed limit in suites.go, so that small regressions can't
 // accumulate across releases.
 //
-// The guard also builds the last release's benchmarks and runs the two builds alternately.
+// The guard also builds the last release's benchmarks and runs the two builds alternately. A
+// benchmark that only one of them has is an error, unless suites.go lists it as added or removed.
 //
 // A benchmark fails the comparison with the last release if:
 //   - It allocates more often. Half an extra allocation per operation is tolerated if background
@@ -34,6 +35,8 @@ import (
 	"os"
 	"os/signal"
 	"slices"
+
+	"github.com/consentd/consentd/internal/test/released"
 )
 
 func main() { os.Exit(run()) }
@@ -75,11 +78,11 @@ func guard(
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(scratch)) }()
 	here := &side{tree: ".", binaries: scratch + "/here"}
-	suites := slices.Concat(speedSuites, parallelSuites(parallelBenchmarks))
+	suites := slices.Concat(speedSuites, parallelSuites)
 	if err := here.link(ctx, suites, 0); err != nil {
 		return 0, nil, err
 	}
-	earlier, err := buildEarlier(ctx, w, against, scratch)
+	earlier, err := buildEarlier(ctx, released.Last, against, scratch)
 	if err != nil {
 		return 0, nil, err
 	}
@@ -102,10 +105,6 @@ func guardSpeed(
 	ctx context.Context, w io.Writer, here *side, earlier []*side, turns int,
 ) (regressions int, err error) {
 	sides := append([]*side{here}, earlier...)
-	if len(earlier) == 0 {
-		earlier = []*side{{name: "no earlier commit: only the limits apply"}}
-	}
-
 	required := requiredComparisons(w)
 	tables := make([][]row, len(earlier))
 	var worse []string // Benchmarks that regressed in the last round.
@@ -123,7 +122,7 @@ func guardSpeed(
 
 		worse = nil
 		for i, s := range earlier {
-			if tables[i], err = judge(here.outcomes, s.outcomes, required); err != nil {
+			if tables[i], err = judgeAgainst(here, s, required); err != nil {
 				return 0, err
 			}
 			for _, r := range tables[i] {
@@ -132,7 +131,7 @@ func guardSpeed(
 				}
 			}
 		}
-		suites = suitesOf(worse)
+		suites = suitesOf(speedSuites, worse)
 	}
 
 	for i, s := range earlier {
@@ -140,6 +139,19 @@ func guardSpeed(
 		show(w, tables[i])
 	}
 	return len(worse), nil
+}
+
+// judgeAgainst compares the working tree with an earlier commit. The last release must have the
+// same benchmarks, but any other commit may lack some.
+func judgeAgainst(here, earlier *side, required []comparison) ([]row, error) {
+	if earlier.isRelease {
+		// Only the first outcome is certain to cover every suite.
+		err := checkPairs(here.outcomes[0], earlier.outcomes[0], unpairedBenchmarks)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return judge(here.outcomes, earlier.outcomes, required)
 }
 
 // linkAll links each source tree's test binaries with the given function layout.
