@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -68,12 +69,28 @@ func writeBugs(t *testing.T) (overlayFile string) {
 		t.Fatal(err)
 	}
 
+	expectBugsOfTable(t, string(allBugs))
+	return files.write(t)
+}
+
+// expectBugsOfTable checks that the code implements exactly the bugs in chaosBugs.
+func expectBugsOfTable(t *testing.T, code string) {
+	t.Helper()
+	bugSwitch := regexp.MustCompile(`deliberate\("(.*?)"\)`)
+	unlisted := map[string]bool{}
+	for _, call := range bugSwitch.FindAllStringSubmatch(code, -1) {
+		unlisted[call[1]] = true
+	}
+
 	for _, bug := range chaosBugs {
-		if !strings.Contains(string(allBugs), fmt.Sprintf("deliberate(%q)", bug.name)) {
+		if !unlisted[bug.name] {
 			t.Errorf("%s has no implementation of bug %q", bugsDir, bug.name)
 		}
+		delete(unlisted, bug.name)
 	}
-	return files.write(t)
+	for name := range unlisted {
+		t.Errorf("no test enables bug %q: add it to chaosBugs", name)
+	}
 }
 
 // addBugs adds a file with bugs to a package, and renames the functions that the file wraps.
@@ -88,7 +105,7 @@ func (o overlay) addBugs(packageDir string, bugs []byte) error {
 	unmatched := map[string]bool{}
 	for _, function := range functionsOf(parsed) {
 		if !strings.HasPrefix(function.Name.Name, "deliberate") {
-			unmatched[qualifiedName(function)] = true
+			unmatched[signature(function)] = true
 		}
 	}
 
@@ -127,10 +144,10 @@ func (o overlay) renameWrapped(path string, unmatched map[string]bool) error {
 
 	// Iterate in reverse so that earlier offsets stay valid.
 	for _, function := range slices.Backward(functionsOf(parsed)) {
-		if !unmatched[qualifiedName(function)] {
+		if !unmatched[signature(function)] {
 			continue
 		}
-		delete(unmatched, qualifiedName(function))
+		delete(unmatched, signature(function))
 
 		offset := positions.Position(function.Name.Pos()).Offset
 		prefix := "sound" + strings.ToUpper(function.Name.Name[:1])
@@ -150,12 +167,24 @@ func functionsOf(file *ast.File) []*ast.FuncDecl {
 	return functions
 }
 
-// qualifiedName returns a name such as "*Cache.Reset" or "commitSynced".
-func qualifiedName(function *ast.FuncDecl) string {
-	if function.Recv == nil {
-		return function.Name.Name
+// signature returns a function's name and types, such as "(*Store) isApplied(uint64) (bool)".
+func signature(function *ast.FuncDecl) string {
+	return fmt.Sprintf("(%s) %s(%s) (%s)", typesOf(function.Recv), function.Name,
+		typesOf(function.Type.Params), typesOf(function.Type.Results))
+}
+
+func typesOf(fields *ast.FieldList) string {
+	if fields == nil {
+		return ""
 	}
-	return types.ExprString(function.Recv.List[0].Type) + "." + function.Name.Name
+
+	var all []string
+	for _, field := range fields.List {
+		for range max(1, len(field.Names)) {
+			all = append(all, types.ExprString(field.Type))
+		}
+	}
+	return strings.Join(all, ", ")
 }
 
 // write stores the files in a temporary directory and returns the path of the overlay JSON file.

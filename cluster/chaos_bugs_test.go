@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"sync"
 	"testing"
@@ -22,7 +23,7 @@ import (
 const bugAttempts = 60
 
 // TestBugsFit checks that the code compiles with the deliberate bugs. In short mode, it only checks
-// that the wrapped functions exist.
+// that the wrapped functions exist with the same signatures.
 func TestBugsFit(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
@@ -34,6 +35,31 @@ func TestBugsFit(t *testing.T) {
 		"../client/...", "../server")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Errorf("go build with the bug overlay failed: %v\n%s", err, out)
+	}
+}
+
+func TestBugNeedsItsTarget(t *testing.T) {
+	dir := t.TempDir()
+	code := []byte("package p; func (n *Node) View(from, to int) error { return nil }")
+	if err := os.WriteFile(filepath.Join(dir, "node.go"), code, 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, tt := range []struct {
+		name, dir, wrapper string
+		fits               bool
+	}{
+		{"the same types", dir, "(*Node) View(a int, b int) (err error)", true},
+		{"renamed method", dir, "(*Node) Look(from, to int) error", false},
+		{"renamed type", dir, "(*Replica) View(from, to int) error", false},
+		{"changed parameters", dir, "(*Node) View(from int) error", false},
+		{"changed results", dir, "(*Node) View(from, to int)", false},
+		{"moved package", filepath.Join(dir, "moved"), "(*Node) View(from, to int) error", false},
+	} {
+		err := overlay{}.addBugs(tt.dir, []byte("package p; func "+tt.wrapper+" {}"))
+		if (err == nil) != tt.fits {
+			t.Errorf("addBugs(%s) = %v, want success: %t", tt.name, err, tt.fits)
+		}
 	}
 }
 
@@ -58,8 +84,11 @@ func TestEachBugIsCaught(t *testing.T) {
 	if os.Getenv("CONSENTD_BUG") == "" {
 		t.Skip("requires a build with deliberate bugs; run make chaos-bugs")
 	}
+
+	tried := 0
 	for _, b := range chaosBugs {
 		t.Run(b.name, func(t *testing.T) {
+			tried++
 			t.Setenv("CONSENTD_BUG", b.name)
 			attempt := 0
 			for seed := range chaos.Seeds(t, bugAttempts) {
@@ -72,6 +101,9 @@ func TestEachBugIsCaught(t *testing.T) {
 			}
 			t.Errorf("no checker detected the bug in %d runs", attempt)
 		})
+	}
+	if tried == 0 {
+		t.Errorf("CHAOSBUGS=%s matches no bug in chaosBugs", os.Getenv("CHAOSBUGS"))
 	}
 }
 

@@ -5,9 +5,10 @@ import (
 	"errors"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
-	"github.com/hashicorp/raft"
 )
 
 func (n *Node) View(ctx context.Context, want consent.Consistency) (backend.View, error) {

@@ -5,11 +5,12 @@ import (
 	"errors"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/store"
-	"github.com/hashicorp/raft"
 )
 
 func (p *Pipeline) sendToLeader(

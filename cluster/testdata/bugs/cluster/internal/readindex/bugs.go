@@ -3,8 +3,9 @@ package readindex
 import (
 	"context"
 
-	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/hashicorp/raft"
+
+	"github.com/consentd/consentd/cluster/internal/election"
 )
 
 func (q *Querier) confirmLeadership(ctx context.Context, epoch *election.Epoch) error {

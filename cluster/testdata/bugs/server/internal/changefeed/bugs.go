@@ -1,6 +1,6 @@
 package changefeed
 
-import "github.com/consentd/consentd/consent"
+import "github.com/consentd/consentd/internal/api/backend"
 
 func (r *reader) waitForWork() (p ping, isPing bool, err error) {
 	p, isPing, err = r.soundWaitForWork()
