@@ -6,7 +6,7 @@ updates:
       - /
       - /bench/peers
       - /bench/rivals
-      - /console/browser
+      - /cmd/internal/backoffice/console/browser
       - /examples/adserver
       - /tools/packages
     schedule:

@@ -1,5 +1,5 @@
 # Other runs draw their random tests with one fixed seed. This one tries a new seed each night. A fault that it finds
-# becomes a topic of store/enumerate, or a test of its own.
+# becomes a topic of internal/store/enumerate, or a test of its own.
 name: random
 on:
   schedule:
@@ -19,10 +19,12 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # some tests run the releases beside this version
+          fetch-depth: 0 # some tests run the last release beside this version
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: LONG=1 CONSENTD_SEED=$SEED RAPID_SEED=$SEED RAPID_CHECKS=1000 go test -count=1 -timeout=1h ./consent ./internal/store
+      - run: >-
+          LONG=1 CONSENTD_SEED=$SEED RAPID_SEED=$SEED RAPID_CHECKS=1000 go test -count=1 -timeout=1h
+          ./consent ./internal/rules/... ./internal/api/backend ./internal/store
       - run: env -u CI make test-random SEED="$SEED" # without CI, tests skip the programs that aren't installed
       - run: make chaos CHAOSSEED="$SEED"
   # A test that fails only now and then shows up here, rather than in somebody's pull request.
