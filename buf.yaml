@@ -14,5 +14,10 @@ lint:
 breaking:
   use:
     - FILE
+    # A field may be deleted if its number and its name are reserved, so that neither gets another meaning.
+    - FIELD_NO_DELETE_UNLESS_NUMBER_RESERVED
+    - FIELD_NO_DELETE_UNLESS_NAME_RESERVED
+  except:
+    - FIELD_NO_DELETE
   ignore:
     - proto/google
