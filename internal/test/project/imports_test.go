@@ -1,5 +1,5 @@
 // Package project_test checks the repository as a whole: its directories, imports, names and links,
-// and its API compatibility with earlier releases.
+// and the configuration of its checks.
 package project_test
 
 import (
@@ -11,7 +11,9 @@ import (
 	"log"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -34,35 +36,75 @@ const module = "github.com/consentd/consentd"
 
 // sidecarLacks lists the packages that consentd-sidecar doesn't need and must not link.
 var sidecarLacks = []string{
-	module + "/store", module + "/cluster", module + "/lists", module + "/audit", module + "/people",
-	module + "/console", module + "/bench", "github.com/hashicorp/raft",
+	module + "/internal/store", module + "/cluster", module + "/lists", module + "/bench",
+	module + "/cmd/internal/backoffice", "github.com/hashicorp/raft",
 	"github.com/cockroachdb/pebble", "time/tzdata",
 }
 
 // TestSidecarIsSmall checks that consentd-sidecar links neither the replica nor the other commands.
 func TestSidecarIsSmall(t *testing.T) {
-	packages, err := exec.Command("go", "list", "-buildvcs=false", "-deps",
-		"./cmd/consentd-sidecar").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name := range strings.FieldsSeq(string(packages)) {
-		if slices.ContainsFunc(sidecarLacks, func(lacks string) bool { return isWithin(name, lacks) }) {
-			t.Errorf("consentd-sidecar depends on %s, want no such dependency", name)
+	sidecar := dependencies(t, "./cmd/consentd-sidecar")
+	consentd := dependencies(t, "./cmd/consentd")
+
+	for _, tree := range sidecarLacks {
+		isInTree := func(name string) bool { return isWithin(name, tree) }
+		if i := slices.IndexFunc(sidecar, isInTree); i >= 0 {
+			t.Errorf("consentd-sidecar depends on %s, want no such dependency", sidecar[i])
+		}
+		if !slices.ContainsFunc(consentd, isInTree) {
+			t.Errorf("consentd doesn't depend on %s either: update sidecarLacks", tree)
 		}
 	}
 }
 
+// dependencies returns the import paths of all packages that a program links.
+func dependencies(t *testing.T, program string) []string {
+	t.Helper()
+	packages, err := exec.Command("go", "list", "-buildvcs=false", "-deps", program).Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.Fields(string(packages))
+}
+
 // TestRulesStartNoGoroutine checks the one purity rule that the linters can't express.
 func TestRulesStartNoGoroutine(t *testing.T) {
-	for _, file := range productFiles(goFiles(t), "consent") {
-		for node := range ast.Preorder(file) {
-			if start, ok := node.(*ast.GoStmt); ok {
-				t.Errorf("found \"go %s\" in package consent, want no go statements",
-					types.ExprString(start.Call))
+	files := goFiles(t)
+	for _, dir := range []string{"consent", "internal/rules", "internal/api/backend"} {
+		for _, file := range productFiles(t, files, dir) {
+			for node := range ast.Preorder(file) {
+				if start, ok := node.(*ast.GoStmt); ok {
+					t.Errorf("found \"go %s\" in package %s, want no go statements",
+						types.ExprString(start.Call), file.Name)
+				}
 			}
 		}
 	}
+}
+
+// TestPackagesHaveAComment also covers the packages that have only tests, which the linters skip.
+func TestPackagesHaveAComment(t *testing.T) {
+	hasComment := map[string]bool{}
+	for name, file := range goFiles(t) {
+		dir := path.Dir(name)
+		hasComment[dir] = hasComment[dir] || documentsPackage(file)
+	}
+
+	for dir, ok := range hasComment {
+		if !ok {
+			t.Errorf("%s has no package comment: add one that states the package's job", dir)
+		}
+	}
+}
+
+// documentsPackage reports whether a file has the package comment. A library's comment
+// begins with the package's name, so a comment that predates a rename doesn't count.
+func documentsPackage(file *ast.File) bool {
+	name := strings.TrimSuffix(file.Name.Name, "_test")
+	if name == "main" {
+		return file.Doc.Text() != ""
+	}
+	return regexp.MustCompile(`^Package ` + name + `(_test)?\s`).MatchString(file.Doc.Text())
 }
 
 func isWithin(imported, tree string) bool {
@@ -88,7 +130,7 @@ func goFiles(t *testing.T) map[string]*ast.File {
 		if filepath.Ext(name) != ".go" {
 			return nil
 		}
-		file, err := parser.ParseFile(set, name, nil, 0)
+		file, err := parser.ParseFile(set, name, nil, parser.ParseComments)
 		if err != nil {
 			return err
 		}

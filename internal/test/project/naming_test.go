@@ -14,7 +14,10 @@ import (
 var (
 	// codeSpan matches a one-word Markdown code span and its optional link to a Go file.
 	codeSpan = regexp.MustCompile("`([\\w./]+)`(?:\\]\\(([\\w/]+\\.go)\\))?")
-	goFile   = regexp.MustCompile(`[\w/]+\.go\b`)
+	goFile   = regexp.MustCompile(`(?:\.\./)*\b[a-zA-Z][\w/-]*\.go\b`)
+
+	// otherFile matches the names of files that look like identifiers, such as policy.yaml.
+	otherFile = regexp.MustCompile(`\.(proto|yaml|json)$`)
 )
 
 // TestContributingNamesCode checks that the functions and files mentioned in CONTRIBUTING.md and
@@ -58,6 +61,7 @@ func TestContributingNamesCode(t *testing.T) {
 			if strings.Contains(name, "/") && !isFile(name) {
 				t.Errorf("the docs refer to file %s, which doesn't exist", name)
 			}
+		case otherFile.MatchString(name):
 		case file == "" && (!qualified || !packages[pkg]):
 		case declared[name] == "":
 			t.Errorf("the docs refer to identifier %s, which doesn't exist", name)
@@ -94,19 +98,13 @@ func receiverType(d *ast.FuncDecl) string {
 	}
 }
 
-// TestReadmesNameFiles checks that the files mentioned in each top-level README.md exist.
+// TestReadmesNameFiles checks that the files mentioned in each README.md exist.
 func TestReadmesNameFiles(t *testing.T) {
-	pages, err := filepath.Glob("*/README.md")
-	if err != nil || len(pages) == 0 {
-		t.Fatalf("Glob(*/README.md) = %d files, %v, want at least one", len(pages), err)
-	}
-	for _, name := range pages {
-		page, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
+	for _, name := range filesWithExtensions(t, ".md") {
+		if filepath.Base(name) != "README.md" {
+			continue
 		}
-		for _, match := range goFile.FindAll(page, -1) {
-			file := string(match)
+		for _, file := range goFile.FindAllString(readText(t, name), -1) {
 			if file == "last_release.go" { // exists only while a release has a version gate
 				continue
 			}
@@ -121,10 +119,10 @@ func TestReadmesNameFiles(t *testing.T) {
 // CLI lists all its packages.
 func TestFileMapsAreComplete(t *testing.T) {
 	for _, tt := range []struct{ dir, heading, pattern, entry string }{
-		{"consent", "Files", "*.go", "`%s`"},
-		{"store", "Files", "*.go", "`%s`"},
-		{"cmd", "Packages", "internal/[a-z]*", "](%s)"},
-		{"cmd", "Packages", "consentd/internal/[a-z]*", "](%s)"},
+		{"internal/rules", "Files", "*.go", "`%s`"},
+		{"internal/store", "Files", "*.go", "`%s`"},
+		{"cmd", "Packages", "internal/cli", "](%s)"},
+		{"cmd", "Packages", "internal/*/*", "](%s)"},
 	} {
 		_, fileMap, _ := strings.Cut(readText(t, tt.dir+"/README.md"), "\n## "+tt.heading+"\n")
 		fileMap, _, _ = strings.Cut(fileMap, "\n## ")
@@ -134,10 +132,22 @@ func TestFileMapsAreComplete(t *testing.T) {
 			t.Fatalf("Glob(%s/%s) = %q, %v, want a match", tt.dir, tt.pattern, names, err)
 		}
 		for _, name := range names {
-			isExempt := name == "doc.go" || strings.HasSuffix(name, "_test.go")
-			if !isExempt && !strings.Contains(fileMap, fmt.Sprintf(tt.entry, name)) {
+			if needsEntry(tt.dir, name) && !strings.Contains(fileMap, fmt.Sprintf(tt.entry, name)) {
 				t.Errorf("%s/README.md lacks %s: add it under %q", tt.dir, name, tt.heading)
 			}
 		}
+	}
+}
+
+// needsEntry reports whether the map in the README of dir has to list a file or directory.
+func needsEntry(dir, name string) bool {
+	switch {
+	case name == "doc.go", strings.HasSuffix(name, "_test.go"):
+		return false
+	case isFile(filepath.Join(dir, name)):
+		// The files of a subdirectory belong to that directory's entry.
+		return !strings.Contains(name, "/")
+	default:
+		return !isForeign(filepath.Join(dir, name))
 	}
 }

@@ -12,12 +12,17 @@ import (
 	"testing"
 )
 
-// productFiles returns the non-test Go files in a directory and its subdirectories.
-func productFiles(files map[string]*ast.File, folder string) (found []*ast.File) {
+// productFiles returns the non-test Go files in a directory and its subdirectories. It fails the
+// test if there are none.
+func productFiles(t *testing.T, files map[string]*ast.File, folder string) (found []*ast.File) {
+	t.Helper()
 	for name, file := range files {
 		if isWithin(name, folder) && !strings.HasSuffix(name, "_test.go") {
 			found = append(found, file)
 		}
+	}
+	if len(found) == 0 {
+		t.Errorf("%s has no Go files: update the directory in the test", folder)
 	}
 	return found
 }
@@ -69,7 +74,7 @@ func textsOf(files ...*ast.File) (texts []string, objects [][]string) {
 // TestTextsThatProgramsRead fails if a string listed in testdata/program_texts.txt has changed in
 // the code. The file documents its own format.
 func TestTextsThatProgramsRead(t *testing.T) {
-	const list = "internal/project/testdata/program_texts.txt"
+	const list = "internal/test/project/testdata/program_texts.txt"
 	content, err := os.ReadFile(list)
 	if err != nil {
 		t.Fatal(err)
@@ -90,7 +95,7 @@ func TestTextsThatProgramsRead(t *testing.T) {
 		case "", "#":
 		case "in":
 			folder = rest
-			texts, objects = textsOf(productFiles(files, folder)...)
+			texts, objects = textsOf(productFiles(t, files, folder)...)
 		case "keys":
 			missing = items
 			for _, keys := range objects {
