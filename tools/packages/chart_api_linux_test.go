@@ -27,7 +27,6 @@ func TestChartAtAPIServer(t *testing.T) {
 		run  func(*testing.T, namespace)
 	}{
 		{"upgrade", testUpgrade},
-		{"reused-values", testUpgradeWithReusedValues},
 		{"manifest", testManifest},
 		{"template", testTemplate},
 		{"helm-test", testHelmTest},
@@ -40,6 +39,9 @@ func TestChartAtAPIServer(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) { test.run(t, c.newNamespace(t, test.name)) })
 	}
 }
+
+// chartRelease is the last release whose chart has neither pod settings nor learners.
+const chartRelease = "3b83cd23"
 
 const defaultVoters = "consentd-0 consentd-1 consentd-2"
 
@@ -123,23 +125,6 @@ func testUpgrade(t *testing.T, n namespace) {
 	expectSelections(t, n, map[string]string{
 		"consentd": defaultVoters, "consentd-learner": "consentd-learner-0", "second": "second-0",
 	})
-}
-
-func testUpgradeWithReusedValues(t *testing.T, n namespace) {
-	t.Helper()
-	installReleasedChart(t, n)
-	expectUpgradeInPlace(t, n, func() { n.helm(t, "any-name", currentChart, "--reuse-values") })
-	n.kubectl(t, "get", "podmonitor/consentd", "podmonitor/consentd-sidecar")
-
-	n.helm(t, "any-name", currentChart, "--reuse-values",
-		"--set=learners.replicas=2,podSecurityContext.fsGroup=7")
-	n.awaitPods(t, defaultVoters+" consentd-learner-0 consentd-learner-1")
-	expectFields(t, n, "pod/consentd-learner-1", map[string]string{
-		".spec.securityContext['fsGroup','runAsUser']": "7 65532",
-	})
-
-	n.helm(t, "any-name", currentChart, "--reuse-values", "--set=learners.replicas=1")
-	n.awaitPods(t, defaultVoters+" consentd-learner-0")
 	expectFields(t, n, "statefulset/consentd-learner", map[string]string{
 		".spec.persistentVolumeClaimRetentionPolicy.*": "Retain Retain",
 	})
@@ -252,14 +237,14 @@ func testOnlyLearners(t *testing.T, n namespace) {
 func testCertManager(t *testing.T, n namespace) {
 	t.Helper()
 	const enable = "--set=certManager.enabled=true"
-	installReleasedChart(t, n)
+	flags := append(installReleasedChart(t, n), enable)
 	n.kubectl(t, "create", "secret", "generic", "consentd-tls")
-	err := n.tryHelm(t, "any-name", currentChart, "--reuse-values", enable)
+	err := n.tryHelm(t, "any-name", currentChart, flags...)
 	if err == nil || !strings.Contains(err.Error(), "set certManager.caSecret") {
 		t.Errorf("upgrade with a new CA = %v, want an error that names caSecret", err)
 	}
 
-	n.helm(t, "any-name", currentChart, "--reuse-values", enable, "--set=certManager.caSecret=own")
+	n.helm(t, "any-name", currentChart, append(flags, "--set=certManager.caSecret=own")...)
 	expectFields(t, n, "issuer/consentd-ca", map[string]string{".spec.ca.secretName": "own"})
 	expectFields(t, n, "certificate/consentd", map[string]string{
 		".spec.secretName":     "consentd-tls",

@@ -5,7 +5,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
@@ -15,8 +14,6 @@ import (
 
 const (
 	currentChart = "../../" + chartFolder
-	// chartRelease is the last release whose chart has neither pod settings nor learners.
-	chartRelease = "3b83cd23"
 	// withTestPods makes "helm template" render the pods that an installation has for "helm test".
 	withTestPods = "--api-versions=v1/Pod"
 )
@@ -34,13 +31,8 @@ func helmProgram(t *testing.T) string {
 // render renders the chart with the given YAML values. On failure it returns Helm's error output.
 func render(t *testing.T, values string, flags ...string) (string, error) {
 	t.Helper()
-	return renderChart(t, currentChart, values, flags...)
-}
-
-func renderChart(t *testing.T, chart, values string, flags ...string) (string, error) {
-	t.Helper()
 	cmd := exec.CommandContext(t.Context(), helmProgram(t),
-		"template", "any-name", chart, "--namespace", "privacy", "--values", "-")
+		"template", "any-name", currentChart, "--namespace", "privacy", "--values", "-")
 	cmd.Args = append(cmd.Args, flags...)
 	cmd.Stdin = strings.NewReader(values)
 	out, err := cmd.CombinedOutput()
@@ -102,32 +94,6 @@ func TestChartKeepsTheReleasedObjects(t *testing.T) {
 
 	if !reflect.DeepEqual(got, released) {
 		t.Errorf("rendered objects:\n%v\nwant the released objects:\n%v", got, released)
-	}
-}
-
-// TestChartWithReleasedDefaults renders the templates as "helm upgrade --reuse-values" does: with
-// the values.yaml of the installed chart.
-func TestChartWithReleasedDefaults(t *testing.T) {
-	reused := t.TempDir()
-	if err := os.CopyFS(reused, os.DirFS(currentChart)); err != nil {
-		t.Fatal(err)
-	}
-	defaults := fileAt(t, chartRelease, chartFolder+"/values.yaml")
-	writeTestFile(t, filepath.Join(reused, "values.yaml"), defaults)
-
-	for _, values := range []string{
-		"podMonitor: {enabled: true}",
-		`{learners: {replicas: 1, podLabels: {a: b}}, podSecurityContext: {fsGroup: 1},
-		  serviceAccount: {create: true}, podServices: {enabled: true},
-		  networkPolicy: {extraIngress: [{ports: [{port: 1}]}]}}`,
-		readFile(t, "testdata/all-values.yaml"),
-	} {
-		want, wantErr := render(t, values, withTestPods)
-		got, err := renderChart(t, reused, values, withTestPods)
-		if err := errors.Join(err, wantErr); err != nil || got != want {
-			t.Errorf("helm template with values %s and the released defaults: error %v, "+
-				"got:\n%s\nwant:\n%s", values, err, got, want)
-		}
 	}
 }
 
@@ -287,6 +253,7 @@ func TestChartRefusesWrongValues(t *testing.T) {
 		"extraEnv: [{name: POD_NAME, value: a}]":       "POD_NAME is already set",
 		"serviceAccount: {annotations: {a: b}}":        "serviceAccount.create",
 		"podMonitor: {job: replicas}":                  "job",
+		"podSecurityContext: null":                     "podSecurityContext",
 
 		"replicas: 0":                            "learners.join",
 		"{replicas: 0, learners: {replicas: 2}}": "learners.join",

@@ -1,6 +1,6 @@
 {{- /*
-An upgrade that reuses values keeps the defaults of the installed chart, and ignores values.yaml.
-So the templates have to work without the values that the schema doesn't require.
+Helm removes a value that the user sets to null, so the templates have to work without the values
+that the schema doesn't require.
 */}}
 
 {{- /*
@@ -134,21 +134,6 @@ podAntiAffinity:
 {{- end }}
 {{- end }}
 
-{{- /*
-The defaults of values.yaml are repeated here for the reused values of an older chart. Only these
-lack learners.join, which a release with voters never sets. In other values, Helm has merged the
-defaults, and a missing field was removed on purpose.
-*/}}
-{{- define "consentd.podSecurityContext" -}}
-{{- $context := .Values.podSecurityContext | default dict }}
-{{- $hasDefaults := hasKey (.Values.learners | default dict) "join" }}
-{{- if not (and $context $hasDefaults) }}
-  {{- $defaults := dict "runAsNonRoot" true "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532 "seccompProfile" (dict "type" "RuntimeDefault") }}
-  {{- $context = mergeOverwrite $defaults $context }}
-{{- end }}
-{{- toYaml $context }}
-{{- end }}
-
 {{- /* The name of the pods' service account, or nothing for the namespace's default. */}}
 {{- define "consentd.serviceAccountName" -}}
 {{- with .Values.serviceAccount }}
@@ -184,7 +169,7 @@ imagePullSecrets:
   {{- end }}
 {{- end }}
 securityContext:
-  {{- include "consentd.podSecurityContext" $root | nindent 2 }}
+  {{- toYaml $root.Values.podSecurityContext | nindent 2 }}
 {{- end }}
 
 {{- /* The image and security context of every container. */}}
