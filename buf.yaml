@@ -14,10 +14,10 @@ lint:
 breaking:
   use:
     - FILE
-    # A field may be deleted if its number and its name are reserved, so that neither gets another meaning.
-    - FIELD_NO_DELETE_UNLESS_NUMBER_RESERVED
     - FIELD_NO_DELETE_UNLESS_NAME_RESERVED
+    - FIELD_NO_DELETE_UNLESS_NUMBER_RESERVED
   except:
+    # A field may be deleted if its number and name are reserved.
     - FIELD_NO_DELETE
   ignore:
     - proto/google
