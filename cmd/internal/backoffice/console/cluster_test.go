@@ -120,7 +120,7 @@ func TestClusterPageSaysWhatIsWrong(t *testing.T) {
 			"A certificate ends soon",
 			"n1: the certificate ends " + time.Now().UTC().Add(24*time.Hour).Format("2 Jan 2006"),
 		}},
-		"old servers": {func(s *consentv1.GetClusterStatusResponse) {
+		"no load yet": {func(s *consentv1.GetClusterStatusResponse) {
 			for _, m := range s.GetMembers() {
 				m.Load, m.DiskFreeBytes = nil, 0
 			}
@@ -133,7 +133,7 @@ func TestClusterPageSaysWhatIsWrong(t *testing.T) {
 			b.console.o.CommandFlags = "--addr n1:7433"
 			page := b.get("/cluster", http.StatusOK)
 			page.mustHave(t, test.want...)
-			if name == "old servers" && strings.Contains(page.text, "<figure") {
+			if name == "no load yet" && strings.Contains(page.text, "<figure") {
 				t.Error("cluster page contains a plot, want none without load data")
 			}
 		})

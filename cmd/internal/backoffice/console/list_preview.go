@@ -33,7 +33,6 @@ type recordData struct {
 type listChange struct {
 	Permission                string // the permission's title
 	Allowed, OptedOut, Denied int    // as in importer.Change
-	KnowsOptedOut             bool   // false for older servers, which don't report OptedOut
 }
 
 // deniedChannel counts the people in a list who opt out of a channel that the list isn't about,
@@ -102,16 +101,13 @@ func (data *recordData) setChanges(words *people.Renderer, changes *importer.Cha
 				continue
 			}
 
-			shown := listChange{
+			data.Changes = append(data.Changes, listChange{
 				Permission: words.Permission(name),
 				Allowed:    change.Allowed,
+				OptedOut:   change.OptedOut,
 				Denied:     change.Denied,
-			}
-			if change.OptedOut != nil {
-				shown.OptedOut, shown.KnowsOptedOut = *change.OptedOut, true
-			}
-			data.Changes = append(data.Changes, shown)
-			data.OverridesOptOuts = data.OverridesOptOuts || shown.OptedOut > 0
+			})
+			data.OverridesOptOuts = data.OverridesOptOuts || change.OptedOut > 0
 		}
 	}
 }

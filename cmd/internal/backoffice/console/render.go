@@ -256,6 +256,7 @@ var failures = []struct {
 	{"invalid", http.StatusBadRequest, []error{client.ErrInvalid, client.ErrUnknownPermission}},
 	{"policy", http.StatusNotFound, []error{consent.ErrUnknownTenant, consent.ErrUnknownVersion}},
 	{"no callers", http.StatusForbidden, []error{ErrNoCallers}},
+	{"old server", http.StatusNotImplemented, []error{people.ErrOldServer}},
 }
 
 // kindUnavailable is the error kind for an unavailable server.

@@ -3,7 +3,6 @@ package console
 import (
 	"context"
 	"errors"
-	"net"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -12,13 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
-
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/server/callers"
 )
 
@@ -116,39 +109,6 @@ func (b *browser) checkForms(want string) {
 		b.get(path, http.StatusForbidden)
 		b.post(path, http.StatusForbidden, nil)
 	}
-}
-
-// TestUnknownRoles signs in against an older server that doesn't report the caller's roles.
-func TestUnknownRoles(t *testing.T) {
-	t.Parallel()
-	listener, err := net.Listen("unix", testnet.SocketPath(t))
-	if err != nil {
-		t.Fatal(err)
-	}
-	older := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
-		if method, _ := grpc.MethodFromServerStream(s); strings.HasSuffix(method, "GetPolicy") &&
-			!slices.Contains(metadata.ValueFromIncomingContext(s.Context(), "authorization"), "Bearer any") {
-			return status.Error(codes.Unauthenticated, "unknown token")
-		}
-		return status.Error(codes.Unimplemented, "of a later release")
-	}))
-	served := make(chan error, 1)
-	go func() { served <- older.Serve(listener) }()
-	t.Cleanup(func() {
-		older.Stop()
-		<-served
-	})
-	b := newConsole(t, Options{
-		SignIn: func(_ context.Context, token string) (*client.Client, error) {
-			return dial(t, "unix://"+listener.Addr().String(), client.WithoutWaiting(),
-				client.WithToken(token)), nil
-		},
-	})
-	page := b.post("/sign-in", http.StatusOK, url.Values{"token": {"any"}})
-	if page.path != "/people" {
-		t.Errorf("POST /sign-in redirected to %s, want /people", page.path)
-	}
-	page.mustHave(t, `href="/people"`, `href="/policy"`, `href="/cluster"`)
 }
 
 // TestSignInRequiresServerAuthentication checks that the console rejects all sign-ins if the server

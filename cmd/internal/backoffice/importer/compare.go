@@ -36,10 +36,8 @@ type Changes struct {
 type Change struct {
 	Permission string `json:"permission"`
 	Allowed    int    `json:"allowed"`
-	// OptedOut counts the newly allowed people who had opted out. It is nil if the server is too
-	// old to report this.
-	OptedOut *int `json:"opted_out"`
-	Denied   int  `json:"denied"`
+	OptedOut   int    `json:"opted_out"` // the newly allowed people who had opted out
+	Denied     int    `json:"denied"`
 }
 
 // Compare returns the decisions that importing a list would change, and records nothing. The list
@@ -83,7 +81,6 @@ type comparison struct {
 // changedPeople tracks the people whose decision for one permission changes.
 type changedPeople struct {
 	allowed, optedOut, denied idSet
-	lacksOptOuts              bool // a response omitted the opt-out status
 }
 
 func (c *comparison) run(ctx context.Context, list *lists.Reader, visit func(*lists.Row)) error {
@@ -165,10 +162,16 @@ func (c *comparison) ask(ctx context.Context) error {
 	if err != nil && !errors.Is(err, client.ErrInvalid) {
 		return err
 	}
-	c.incomplete = c.incomplete || reply.GetComparison() == nil
+
+	// An old server compares only some checks, and may not report who had opted out.
+	compared := reply.GetComparison()
+	if compared != nil && !compared.GetAllChecksCompared() {
+		return people.ErrOldServer
+	}
+	c.incomplete = c.incomplete || compared == nil
 
 	c.batches++
-	for i, subject := range reply.GetComparison().GetSubjects() {
+	for i, subject := range compared.GetSubjects() {
 		// The server can't return linked ids in plain text, so count them under a placeholder. An
 		// id that changes in several batches counts in each of them.
 		person := cmp.Or(c.personOf[subject.GetSubject()], fmt.Sprint("linked ", c.batches, i))
@@ -204,7 +207,6 @@ func (c *comparison) count(person, id string, answer *consentv1.ComparedAnswer) 
 	}
 
 	changed.allowed.add(person)
-	changed.lacksOptOuts = changed.lacksOptOuts || answer.HadOptedOut == nil
 	if answer.GetHadOptedOut() {
 		changed.optedOut.add(person)
 	}
@@ -220,11 +222,12 @@ func (c *comparison) result() *Changes {
 
 	for _, name := range slices.Sorted(maps.Keys(c.changed)) {
 		changed := c.changed[name]
-		change := Change{Permission: name, Allowed: len(changed.allowed), Denied: len(changed.denied)}
-		if !changed.lacksOptOuts {
-			change.OptedOut = new(len(changed.optedOut))
-		}
-		changes.Permissions = append(changes.Permissions, change)
+		changes.Permissions = append(changes.Permissions, Change{
+			Permission: name,
+			Allowed:    len(changed.allowed),
+			OptedOut:   len(changed.optedOut),
+			Denied:     len(changed.denied),
+		})
 	}
 	return changes
 }

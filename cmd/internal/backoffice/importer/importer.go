@@ -1,5 +1,5 @@
-// Package importer records the events from mailing lists. It provides the logic of 'consentd
-// import' to other applications.
+// Package importer records the events from mailing lists. 'consentd import' and the console both
+// use it.
 package importer
 
 import (
@@ -178,7 +178,8 @@ func Import(
 		Interrupted:  o.Interrupted,
 	}) {
 		if ended, is := errors.AsType[*client.ImportError](err); is {
-			r.summary.Number, ended.Acknowledged = ended.Number, RowOf(ended.Acknowledged)
+			r.summary.Number = ended.Number
+			ended.Acknowledged = lists.RowPosition(ended.Acknowledged)
 		}
 		if failed = err; err != nil {
 			break
@@ -375,7 +376,8 @@ func (s *Summary) countUncovered(name *consentv1.UncoveredName, rows []lists.Row
 	sent := name.GetRows()
 	counted.Rows += len(sent)
 	for _, row := range rows {
-		if !slices.ContainsFunc(sent, func(n uint64) bool { return RowOf(n) == row.Number }) {
+		isThisRow := func(number uint64) bool { return lists.RowPosition(number) == row.Number }
+		if !slices.ContainsFunc(sent, isThisRow) {
 			continue
 		}
 		if counted.File == "" {
@@ -403,7 +405,7 @@ func LaterRows(list *lists.Reader, sent []uint64) ([]LaterRow, error) {
 	slices.Sort(sent)
 	rows := make([]LaterRow, len(sent))
 	for i, number := range sent {
-		rows[i].Row = RowOf(number)
+		rows[i].Row = lists.RowPosition(number)
 	}
 
 	if list == nil {
@@ -440,6 +442,3 @@ func LaterRows(list *lists.Reader, sent []uint64) ([]LaterRow, error) {
 // different options.
 var ErrOtherList = errors.New("can't show ids, because the list or the flags differ from the " +
 	"original import: look up the row numbers in the original list")
-
-// RowOf converts a row number as sent to the server into the row's position in the list.
-func RowOf(sent uint64) uint64 { return lists.RowPosition(sent) }

@@ -64,12 +64,11 @@ func (s serverRecords) Check(ctx context.Context, ids []string) ([]consent.Reaso
 	return reasons, nil
 }
 
-// markUnsupported maps permanent errors to errors.ErrUnsupported: the server is too old, the caller
-// lacks the role, or the tenant has no policy yet.
+// markUnsupported maps permanent errors to errors.ErrUnsupported: the caller lacks the role, or
+// the tenant has no policy yet.
 func markUnsupported(err error) error {
-	isFinal := slices.Contains([]codes.Code{
-		codes.Unimplemented, codes.PermissionDenied, codes.NotFound, codes.FailedPrecondition,
-	}, status.Code(err))
+	permanent := []codes.Code{codes.PermissionDenied, codes.NotFound, codes.FailedPrecondition}
+	isFinal := slices.Contains(permanent, status.Code(err))
 	if isFinal && !errors.Is(err, client.ErrUnknownPermission) {
 		return errors.ErrUnsupported
 	}

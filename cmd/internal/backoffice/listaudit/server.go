@@ -94,7 +94,7 @@ func (a *Auditor) explain(ctx context.Context, rows []*Row) error {
 		}
 	}
 
-	// Fall back to one call per remaining row.
+	// If the server rejected the batch, fall back to one call per row.
 	for _, row := range rows[len(explanations):] {
 		if err := a.explain(ctx, []*Row{row}); err != nil {
 			return err
@@ -103,8 +103,8 @@ func (a *Auditor) explain(ctx context.Context, rows []*Row) error {
 	return nil
 }
 
-// explainOnce makes one Explain call, and returns the explanations for a prefix of rows. An older
-// server explains only the first row. A batch that is invalid or too large yields none.
+// explainOnce makes one Explain call, and returns an explanation for each row. A batch that is
+// invalid or too large yields none.
 func (a *Auditor) explainOnce(ctx context.Context, rows []*Row) ([]*consentv1.Explanation, error) {
 	request := a.explainRequest(rows[0])
 	for _, row := range rows[1:] {
@@ -132,7 +132,7 @@ func (a *Auditor) explainOnce(ctx context.Context, rows []*Row) ([]*consentv1.Ex
 	replies := append([]*consentv1.ExplainResponse{reply}, reply.GetAlso()...)
 	explanations := make([]*consentv1.Explanation, len(replies))
 	for i, one := range replies {
-		if len(replies) > len(rows) || len(one.GetExplanations()) != 1 {
+		if len(replies) != len(rows) || len(one.GetExplanations()) != 1 {
 			return nil, errors.New("the server's explanations don't match the request")
 		}
 		explanations[i] = one.GetExplanations()[0]
