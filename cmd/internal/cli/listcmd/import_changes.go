@@ -52,13 +52,11 @@ func printChanges(w io.Writer, changes *importer.Changes) {
 // optedOutText returns a line suffix with the number of newly allowed people who had opted out.
 func optedOutText(change importer.Change) string {
 	switch {
-	case change.OptedOut == nil:
-		return "; the server is too old to tell who had opted out"
-	case *change.OptedOut == 0:
+	case change.OptedOut == 0:
 		return ""
 	case change.Allowed == 1:
 		return ", who had opted out"
 	default:
-		return fmt.Sprintf("; %d of them had opted out", *change.OptedOut)
+		return fmt.Sprintf("; %d of them had opted out", change.OptedOut)
 	}
 }

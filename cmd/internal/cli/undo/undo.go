@@ -136,12 +136,12 @@ func changesOf(flips []*consentv1.Flip) importer.Changes {
 	for _, flip := range flips {
 		change, isKnown := byName[flip.GetPermission()]
 		if !isKnown {
-			change = importer.Change{Permission: flip.GetPermission(), OptedOut: new(0)}
+			change = importer.Change{Permission: flip.GetPermission()}
 		}
 
 		if flip.GetToDecision() == consentv1.Decision_DECISION_ALLOW {
 			change.Allowed += int(flip.GetSubjects())
-			*change.OptedOut += int(flip.GetRefused())
+			change.OptedOut += int(flip.GetRefused())
 		} else {
 			change.Denied += int(flip.GetSubjects())
 		}
@@ -175,7 +175,7 @@ func (out *Output) previewTable(w io.Writer) {
 func (out *Output) printPermissions(w io.Writer) {
 	for _, change := range out.Changes.Permissions {
 		if change.Allowed > 0 {
-			allowed := impact.People{Number: int64(change.Allowed), Refused: int64(*change.OptedOut)}
+			allowed := impact.People{Number: int64(change.Allowed), Refused: int64(change.OptedOut)}
 			fmt.Fprintf(w, "  %s: %s\n", change.Permission, allowed.Opening())
 		}
 		if change.Denied > 0 {
