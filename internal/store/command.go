@@ -170,9 +170,9 @@ type BoundCommand struct {
 //
 //	kindVersioned | rules | length and version of the program that wrote it | command
 //
-// Other commands aren't wrapped, so the first release can apply the log until a command needs newer
-// rules. Inside the wrapper, the caller's name may precede a write or, since SixthRules, a policy
-// command:
+// Other commands aren't wrapped. That encoding isn't confined to old logs: a leader starts each
+// term with it, and replicas forward most writes in it. Inside the wrapper, the caller's name may
+// precede a write or, since SixthRules, a policy command:
 //
 //	kindNamed | length and name | write
 //
@@ -213,7 +213,7 @@ func EncodeCommand(c Command) []byte {
 	}
 	dst := make([]byte, 0, size)
 
-	// Omit the headers under FirstRules, because consentd's first release can't read them.
+	// Omit the headers under FirstRules, because no release accepts them with that version.
 	if c.Rules != version.FirstRules {
 		dst = appendHeaders(dst, c.Rules, c.Writer, caller)
 		if c.Write != nil && c.Write.ImportNumber != 0 {

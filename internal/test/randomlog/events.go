@@ -9,7 +9,6 @@ import (
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/store"
 )
 
@@ -34,7 +33,7 @@ func (l *Log) key() store.Key { return Key(l.random.IntN(l.IDs)) }
 
 func (l *Log) policy() store.Command {
 	limit := oneOf(l, "", ", expires_after: 1y", ", dormant_after: 2d")
-	if l.Rules >= version.SixthRules && l.oneIn(4) {
+	if l.oneIn(4) {
 		limit = ", once: true"
 	}
 
@@ -50,15 +49,13 @@ func (l *Log) policy() store.Command {
 // events returns the events of one write.
 func (l *Log) events() (events []store.KeyedEvent) {
 	key := l.key()
-	if l.Rules >= version.SecondRules {
-		switch percent := l.random.IntN(100); {
-		case percent < 7:
-			return l.link()
-		case percent < 11:
-			return []store.KeyedEvent{{Key: key, Event: l.event(event.Unlinked)}}
-		case percent < 19:
-			return []store.KeyedEvent{l.Retraction(key)}
-		}
+	switch percent := l.random.IntN(100); {
+	case percent < 7:
+		return l.link()
+	case percent < 11:
+		return []store.KeyedEvent{{Key: key, Event: l.event(event.Unlinked)}}
+	case percent < 19:
+		return []store.KeyedEvent{l.Retraction(key)}
 	}
 
 	for range oneOf(l, 1, 1, 2, 4) {

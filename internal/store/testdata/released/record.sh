@@ -12,10 +12,14 @@
 # 3ba410aa the data of the seventh. Each release records the hashes of its own rules: 3ba410aa the
 # eighth, and 28c8488a the ninth, which 7b8b8713, 8183d46b, 147b2e37, 53c03285 and ac8d4abd share.
 #
+# These releases have other import paths than today's tree, so the script builds the package
+# randomlog of ac8d4abd in each of them. Today's randomlog must generate the same logs. A later
+# release with new rules records its hashes with internal/test/randomlog/record.
+#
 # To compare more seeds:
 #
 #   dir=$(mktemp -d)
-#   store/testdata/released/record.sh "$dir" 1000
+#   internal/store/testdata/released/record.sh "$dir" 1000
 #   go test ./internal/store -run TestSameStateAsRelease -released-hashes "$dir"
 set -euo pipefail
 
@@ -31,7 +35,7 @@ record() {
 	mkdir -p "$dir/internal/test" "$out"
 	git -C "$root" archive "$1" | tar -x -C "$dir"
 	rm -rf "$dir/internal/test/randomlog"
-	cp -R "$root/internal/test/randomlog" "$dir/internal/test/"
+	git -C "$root" archive ac8d4abd internal/test/randomlog | tar -x -C "$dir"
 
 	go build -C "$dir" -trimpath -buildvcs=false -o record ./internal/test/randomlog/record
 	(cd "$out" && "$dir/record" "${@:2}")
