@@ -65,7 +65,7 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 		(state.status.isDenial() || len(state.elsewhere) > 0 || l.listsOptOut(row.Line))
 	isNational := errors.Is(err, errNoCountry)
 	if isLost && !isNational {
-		// Don't reword this message or errNoAddress: the released SDK examples assert on both.
+		// Don't reword this message or errNoAddress: ExampleClient_Import prints both.
 		err = rowError(reasonLostDenial,
 			"the row has an opt-out, and %w: correct it, and import it again", err)
 	}

@@ -174,7 +174,7 @@ func (a *entryApplier) runCommands(commands []decodedCommand) []Result {
 	return results
 }
 
-// run executes one command, using the version.Rules version that the command specifies.
+// run executes one command, under the rules version that the command specifies.
 func (a *entryApplier) run(command *decodedCommand) Result {
 	txn := a.txn
 	txn.rules = command.Rules

@@ -142,10 +142,10 @@ func TestFailedCommandsLeaveNothing(t *testing.T) {
 	before := f.store.Head()
 	write := f.command(nthKey(1), eventAt(event.Withdrawn, 0, "new/names"))
 	write.Write.RequestID = backend.RequestID{}
-	pol := Command{Policy: &PolicyCommand{
+	put := Command{Policy: &PolicyCommand{
 		Tenant: "other", RequestID: f.id(), Document: []byte("no policy"),
 	}}
-	for _, r := range f.apply(write, pol) {
+	for _, r := range f.apply(write, put) {
 		if r.Err == nil || r.Revision != (consent.Revision{}) || r.Effects != nil ||
 			r.Policy != nil {
 			t.Errorf("result of an invalid command = %+v, want only Err set", r)

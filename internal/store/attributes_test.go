@@ -17,7 +17,8 @@ func TestCorrectedAttribute(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	yes, no, germany, poland := true, false, "DE", "PL"
-	adult, child := event.Date{Year: 1993, Month: 5, Day: 2}, event.Date{Year: 2023, Month: 5, Day: 2}
+	adult := event.Date{Year: 1993, Month: 5, Day: 2}
+	child := event.Date{Year: 2023, Month: 5, Day: 2}
 	set := func(source string, a event.Attributes) event.Event {
 		return event.Event{Kind: event.AttributesSet, Attributes: a,
 			Evidence: event.Evidence{Source: source}}
@@ -30,7 +31,8 @@ func TestCorrectedAttribute(t *testing.T) {
 		events  []event.Event
 		returns bool
 	}{
-		{"a country", []event.Event{set("crm", german), set("desk", polish), set("crm", german)}, false},
+		{"a country", []event.Event{
+			set("crm", german), set("desk", polish), set("crm", german)}, false},
 		{"its source said something else in between", []event.Event{
 			set("crm", german), set("desk", polish), set("crm", polish), set("crm", german)}, true},
 		{"with a date", []event.Event{set("crm", german), set("desk", polish), dated}, true},
@@ -42,7 +44,8 @@ func TestCorrectedAttribute(t *testing.T) {
 		{"a child's birth date", []event.Event{set("crm", event.Attributes{BirthDate: &child}),
 			set("desk", event.Attributes{BirthDate: &adult}),
 			set("crm", event.Attributes{BirthDate: &child})}, true},
-		{"a birth date without a source", []event.Event{set("", event.Attributes{BirthDate: &adult}),
+		{"a birth date without a source", []event.Event{
+			set("", event.Attributes{BirthDate: &adult}),
 			set("", event.Attributes{BirthDate: &child}),
 			set("", event.Attributes{BirthDate: &adult})}, false},
 		{"a running contract", []event.Event{set("crm", event.Attributes{ContractActive: &yes}),
@@ -140,13 +143,15 @@ func TestUndatedReplayOfRevocation(t *testing.T) {
 			events []event.Event
 			lifts  bool
 		}{
-			{"the old note", []event.Event{from("crm", lift), from("desk", no), from("crm", lift)}, false},
+			{"the old note", []event.Event{
+				from("crm", lift), from("desk", no), from("crm", lift)}, false},
 			{"its source denied, too", []event.Event{from("crm", lift), from("desk", no),
 				from("crm", no), from("crm", lift)}, true},
 			{"its source denied before", []event.Event{from("crm", no), from("crm", lift),
 				from("desk", no), from("crm", lift)}, false},
 			{"with a date", []event.Event{from("crm", lift), from("desk", no), dated}, true},
-			{"with a new reference", []event.Event{from("crm", lift), from("desk", no), form}, true},
+			{"with a new reference", []event.Event{
+				from("crm", lift), from("desk", no), form}, true},
 			{"with an old reference", []event.Event{form, from("desk", no), form}, false},
 			{"from another source", []event.Event{
 				from("crm", lift), from("desk", no), from("shop", lift)}, true},
@@ -160,7 +165,8 @@ func TestUndatedReplayOfRevocation(t *testing.T) {
 				}
 				p := f.store.Head().Tenants[testTenant].Policy.Permission(permission)
 				now := max(f.stamp, firstStamp+2*minute)
-				if d := rules.Decide(p, f.record(nthKey(1)), rules.Question{}, now); d.Allowed != tt.lifts {
+				d := rules.Decide(p, f.record(nthKey(1)), rules.Question{}, now)
+				if d.Allowed != tt.lifts {
 					t.Errorf("Decide() = %+v, want Allowed = %t", d, tt.lifts)
 				}
 				if !f.replaysAlike() {
@@ -204,12 +210,12 @@ func TestAuthorisationCoversKnownConsents(t *testing.T) {
 		{"in one import", [][]event.Event{{letter}, {first}, {form}}, []uint64{1, 1, 1}, all},
 		{"in a later import", [][]event.Event{{first}, {letter}, {form}},
 			[]uint64{1, 1, uint64(firstStamp + 10*minute)}, []string{known}},
-		{"authorised again", [][]event.Event{{first}, {letter}, {form}, {authorised(0, "letter-2")}},
-			nil, all},
+		{"authorised again", [][]event.Event{{first}, {letter}, {form},
+			{authorised(0, "letter-2")}}, nil, all},
 		{"authorised again, with the old date", [][]event.Event{{first}, {letter}, {form},
 			{authorised(letter.OccurredAt, "letter-2")}}, nil, all},
-		{"authorised by name", [][]event.Event{{first}, {letter}, {form}, {authorised(0, "", late)}},
-			nil, all},
+		{"authorised by name", [][]event.Event{{first}, {letter}, {form},
+			{authorised(0, "", late)}}, nil, all},
 		{"replayed", [][]event.Event{{first, form}, {letter}, {form}}, nil, all},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -290,13 +290,13 @@ func appendKeys(dst []byte, keys []Key) []byte {
 }
 
 // WithRules replaces the rules and the writer's version of an encoded command.
-func WithRules(text []byte, ruleVersion version.Rules, writer string) []byte {
-	return WithCaller(text, "", ruleVersion, writer)
+func WithRules(text []byte, rulesVersion version.Rules, writer string) []byte {
+	return WithCaller(text, "", rulesVersion, writer)
 }
 
 // WithCaller adds a caller's name to an encoded command that has none, and replaces the command's
 // rules and writer's version.
-func WithCaller(text []byte, caller string, ruleVersion version.Rules, writer string) []byte {
+func WithCaller(text []byte, caller string, rulesVersion version.Rules, writer string) []byte {
 	const maxHeaders = 2 + 3*binary.MaxVarintLen32
 	wrapped := make([]byte, 0, maxHeaders+len(writer)+len(caller)+len(text))
 
@@ -308,13 +308,13 @@ func WithCaller(text []byte, caller string, ruleVersion version.Rules, writer st
 		reader.Bytes()   // skip the writer's version
 	}
 
-	wrapped = appendHeaders(wrapped, ruleVersion, writer, caller)
+	wrapped = appendHeaders(wrapped, rulesVersion, writer, caller)
 	return append(wrapped, reader.Rest...)
 }
 
 // appendHeaders appends a command's version header and, if caller isn't empty, its caller header.
-func appendHeaders(dst []byte, ruleVersion version.Rules, writer, caller string) []byte {
-	dst = binary.AppendUvarint(append(dst, kindVersioned), uint64(ruleVersion))
+func appendHeaders(dst []byte, rulesVersion version.Rules, writer, caller string) []byte {
+	dst = binary.AppendUvarint(append(dst, kindVersioned), uint64(rulesVersion))
 	dst = appendBytes(dst, writer)
 	if caller != "" {
 		dst = appendBytes(append(dst, kindNamed), caller)
@@ -345,7 +345,7 @@ const (
 	restoreHasSize      = 4
 )
 
-func appendRestore(dst []byte, c *RestoreCommand, ruleVersion version.Rules) []byte {
+func appendRestore(dst []byte, c *RestoreCommand, rulesVersion version.Rules) []byte {
 	options := byte(0)
 	if c.Replace {
 		options |= restoreReplaces
@@ -354,7 +354,7 @@ func appendRestore(dst []byte, c *RestoreCommand, ruleVersion version.Rules) []b
 		options |= restoreKeepsDenials
 	}
 	// The size is only used to report progress, so it can be omitted under older rules.
-	if c.Size != 0 && ruleVersion >= version.FifthRules {
+	if c.Size != 0 && rulesVersion >= version.FifthRules {
 		options |= restoreHasSize
 	}
 
@@ -410,13 +410,16 @@ func decodeCommand(text []byte, known version.Rules) (decodedCommand, error) {
 	reader := readFields(text)
 	var headers commandHeaders
 	headers.read(&reader, known)
-	kind, ruleVersion := headers.kind, headers.rules
+	kind, rulesVersion := headers.kind, headers.rules
 
-	command := decodedCommand{Command: Command{Rules: ruleVersion, Writer: headers.writer}, text: text}
+	command := decodedCommand{
+		Command: Command{Rules: rulesVersion, Writer: headers.writer},
+		text:    text,
+	}
 	switch {
 	case reader.Err != nil:
 		return command, reader.Err
-	case kind == kindWrite, kind == kindImport && ruleVersion >= version.SecondRules:
+	case kind == kindWrite, kind == kindImport && rulesVersion >= version.SecondRules:
 		command.Write, command.payload = decodeWrite(&reader, &headers)
 	case kind == kindPolicy:
 		command.Policy, command.payload = decodePolicyCommand(&reader, &headers)
@@ -432,18 +435,18 @@ func decodeCommand(text []byte, known version.Rules) (decodedCommand, error) {
 		command.Member = &MemberCommand{StaysLearner: reader.bool(), Removed: reader.bool()}
 		command.Member.ID = string(reader.takeRest())
 	case kind == kindRestore:
-		command.Restore = decodeRestore(&reader, ruleVersion)
-	case kind == kindRefold && ruleVersion >= version.SecondRules:
+		command.Restore = decodeRestore(&reader, rulesVersion)
+	case kind == kindRefold && rulesVersion >= version.SecondRules:
 		command.Refold = &RefoldCommand{Subjects: reader.remainingKeys()}
-	case kind == kindUndo && ruleVersion >= version.FourthRules:
+	case kind == kindUndo && rulesVersion >= version.FourthRules:
 		command.Import = &ImportCommand{
 			Number:   reader.Uvarint(),
 			Tenant:   reader.Text(),
 			Subjects: reader.remainingKeys(),
 		}
-	case kind == kindBound && ruleVersion >= version.FifthRules:
+	case kind == kindBound && rulesVersion >= version.FifthRules:
 		command.Bound = &BoundCommand{Bound: reader.milliseconds(), LoweredAt: reader.uint64()}
-	case kind == kindRetention && ruleVersion >= version.EighthRules:
+	case kind == kindRetention && rulesVersion >= version.EighthRules:
 		command.Retention = decodeRetentionCommand(&reader)
 	default:
 		return command, fmt.Errorf("unknown command kind %d: upgrade consentd", kind)
@@ -503,12 +506,12 @@ func (h *commandHeaders) read(reader *fieldReader, known version.Rules) {
 }
 
 // mayNameCaller reports whether the given kind may follow a caller header.
-func mayNameCaller(kind byte, ruleVersion version.Rules) bool {
+func mayNameCaller(kind byte, rulesVersion version.Rules) bool {
 	switch kind {
 	case kindWrite, kindImport, kindNumbered:
 		return true
 	case kindPolicy, kindNoted:
-		return ruleVersion >= version.SixthRules
+		return rulesVersion >= version.SixthRules
 	default:
 		return false
 	}
@@ -567,12 +570,12 @@ func decodePolicyCommand(
 	return command, payload
 }
 
-func decodeRestore(reader *fieldReader, ruleVersion version.Rules) *RestoreCommand {
+func decodeRestore(reader *fieldReader, rulesVersion version.Rules) *RestoreCommand {
 	step := RestoreStep(reader.Byte())
 	options := reader.Byte()
 
 	// A replica that ignored an unknown option would diverge from the others.
-	if step >= restoreSteps || options&^knownRestoreOptions(ruleVersion) != 0 {
+	if step >= restoreSteps || options&^knownRestoreOptions(rulesVersion) != 0 {
 		reader.Fail(fmt.Errorf("unknown restore step %d or options %d: upgrade consentd",
 			step, options))
 	}
@@ -593,12 +596,12 @@ func decodeRestore(reader *fieldReader, ruleVersion version.Rules) *RestoreComma
 }
 
 // knownRestoreOptions returns the mask of the restore options that the given rules support.
-func knownRestoreOptions(ruleVersion version.Rules) byte {
+func knownRestoreOptions(rulesVersion version.Rules) byte {
 	known := byte(restoreReplaces)
-	if ruleVersion >= version.ThirdRules {
+	if rulesVersion >= version.ThirdRules {
 		known |= restoreKeepsDenials
 	}
-	if ruleVersion >= version.FifthRules {
+	if rulesVersion >= version.FifthRules {
 		known |= restoreHasSize
 	}
 	return known

@@ -28,16 +28,14 @@ var wrongAnswers = []struct {
 	}},
 	{"an erased customer orders again", "bills", true, func(r *regular) {
 		r.send(KeyedEvent{r.address, eventAt(event.Erased, firstStamp-48*hour)})
-		day := r.stamp.Std()
-		sale := event.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
+		sale := dateAt(r.stamp)
 		order := event.Attributes{ContractActive: new(true), LastSale: &sale}
 		r.send(KeyedEvent{r.address, factsFrom("shop", 0, order)})
 	}},
 	{"the order follows a sync of the erased facts", "bills", true, func(r *regular) {
 		r.send(KeyedEvent{r.address, eventAt(event.Erased, firstStamp-48*hour)})
 		for _, at := range []consent.Time{firstStamp - 96*hour, firstStamp - 96*hour, r.stamp, r.stamp} {
-			day := at.Std()
-			sale := event.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
+			sale := dateAt(at)
 			order := event.Attributes{ContractActive: new(true), LastSale: &sale}
 			r.send(KeyedEvent{r.address, factsFrom("crm", 0, order)})
 		}
@@ -67,8 +65,7 @@ func TestCorrectedAnswers(t *testing.T) {
 func TestErasedOrderStaysErased(t *testing.T) {
 	t.Parallel()
 	r := newRegular(t)
-	day := r.stamp.Std()
-	sale := event.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
+	sale := dateAt(r.stamp)
 	order := factsFrom("shop", 0, event.Attributes{ContractActive: new(true), LastSale: &sale})
 
 	r.send(KeyedEvent{r.address, order})
@@ -85,8 +82,7 @@ func TestErasedOrderStaysErased(t *testing.T) {
 func TestOrderAfterErasureWithoutTime(t *testing.T) {
 	t.Parallel()
 	order := func(daysAgo consent.Time, reference string) event.Event {
-		day := (firstStamp - daysAgo*24*hour).Std()
-		sale := event.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
+		sale := dateAt(firstStamp - daysAgo*24*hour)
 		e := factsFrom("shop", 0, event.Attributes{ContractActive: new(true), LastSale: &sale})
 		e.Evidence.Reference = reference
 		return e
@@ -124,8 +120,7 @@ func TestOrderAfterErasureWithoutTime(t *testing.T) {
 // also stores none.
 func TestOrderAfterErasureWithoutHashes(t *testing.T) {
 	t.Parallel()
-	day := (firstStamp - 9*24*hour).Std()
-	sale := event.Date{Year: uint16(day.Year()), Month: uint8(day.Month()), Day: uint8(day.Day())}
+	sale := dateAt(firstStamp - 9*24*hour)
 	order := factsFrom("shop", 0, event.Attributes{ContractActive: new(true), LastSale: &sale})
 	order.Evidence.Reference = "orders/1"
 
@@ -143,4 +138,10 @@ func TestOrderAfterErasureWithoutHashes(t *testing.T) {
 				"want false", isErasedAgain)
 		}
 	}
+}
+
+// dateAt returns the date of a time.
+func dateAt(at consent.Time) event.Date {
+	year, month, day := at.Std().Date()
+	return event.Date{Year: uint16(year), Month: uint8(month), Day: uint8(day)}
 }

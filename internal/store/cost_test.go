@@ -202,7 +202,8 @@ func TestDenialsFromArrival(t *testing.T) {
 		c := l.command(nthKey(1), denial, eventAt(event.Refused, 0, "games"), denial, denial)
 		c.Write = c.Write.WithArrivalTimes(Cost{Long: map[Key]bool{nthKey(1): true}})
 		l.apply(c)
-		if l.store.lastHistoryRead.Load() != nil || l.consent("newsletter/email").State == rules.StateGiven {
+		readsHistory := l.store.lastHistoryRead.Load() != nil
+		if readsHistory || l.consent("newsletter/email").State == rules.StateGiven {
 			t.Errorf("apply(%+v) read the history or left the consent in StateGiven, want neither",
 				denial)
 		}

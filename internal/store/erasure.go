@@ -46,7 +46,8 @@ func (e eraser) begin(erasedBefore consent.Time) {
 func (e eraser) extend() { e.eraseAll(true) }
 
 // storeSaleHashes stores hashes of the sale attributes removed by a new erasure that was sent
-// without a timestamp: see consent/erased_sales.go. erasedBefore is the record's previous ErasedAt.
+// without a timestamp: see internal/rules/erased_sales.go. erasedBefore is the record's previous
+// ErasedAt.
 func (e eraser) storeSaleHashes(foldCtx *rules.FoldContext, erasedBefore consent.Time) {
 	txn, key, s := e.txn, e.key, e.subject
 	erasedAt := s.record.ErasedAt()

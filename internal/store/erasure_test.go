@@ -391,7 +391,8 @@ func TestErasureKeepsGuardiansRefusal(t *testing.T) {
 		f.apply(f.command(nthKey(1), e))
 	}
 	events := history(t, f.store, nthKey(1))
-	if len(events) != 2 || events[0].Event.ID() != want.ID() || events[1].Event.Kind != event.Erased {
+	if len(events) != 2 || events[0].Event.ID() != want.ID() ||
+		events[1].Event.Kind != event.Erased {
 		t.Errorf("History() = %+v, want only the guardian's refusal and the erasure", events)
 	}
 	if r := f.record(nthKey(1)); r.BirthDate() != (event.Date{}) {

@@ -78,7 +78,8 @@ func (d *eventDater) correctSlowClock(names *event.Names) {
 
 	corrected := rules.CorrectClockSkew(*ev, s.record, names, txn.now).OccurredAt
 	for _, other := range othersInGroup(txn, s) {
-		corrected = max(corrected, rules.CorrectClockSkew(*ev, other.record, names, txn.now).OccurredAt)
+		moved := rules.CorrectClockSkew(*ev, other.record, names, txn.now)
+		corrected = max(corrected, moved.OccurredAt)
 	}
 
 	// MovedBy preserves the caller's original timestamp.

@@ -75,7 +75,7 @@ func (w *eventWriter) fold(f *eventFold) event.Effect {
 		added := w.addToLedger(f, s)
 
 		// Drop earlier duplicates that the event makes redundant. Skip this in a restore, which
-		// must leave event.Replaces unchanged.
+		// must leave ev.Replaces unchanged.
 		if !f.write.isRestored() {
 			pruner := replayPruner{txn: txn, key: key, subject: s, added: added}
 			pruner.prune(foldCtx)
@@ -120,7 +120,7 @@ func (w *eventWriter) prepareEvent(f *eventFold, s *pendingSubject) {
 	}
 
 	// Flag the event as having the current semantics: earlier releases set neither Verbatim nor
-	// Timed. Clear event.Replaces on non-blocking events; replayPruner sets it for links later.
+	// Timed. Clear ev.Replaces on non-blocking events; replayPruner sets it for links later.
 	// Events that a restore carries over from the replaced state keep these fields as they are.
 	if !f.write.isRestored() {
 		ev.Verbatim = ev.Kind == event.AttributesSet && (ev.Stamped || ev.Undated)

@@ -20,7 +20,8 @@ func TestHistoryInChunks(t *testing.T) {
 	mistake := granted(f.stamp+50, "newsletter/email")
 	list := []event.Event{birth, mistake, eventAt(event.Used, f.stamp+60, "newsletter/email")}
 	for i := range events {
-		list = append(list, eventAt(event.Withdrawn, f.stamp+100+consent.Time(i/2), benchPermissions[i%2]))
+		at := f.stamp + 100 + consent.Time(i/2)
+		list = append(list, eventAt(event.Withdrawn, at, benchPermissions[i%2]))
 	}
 	f.write(nthKey(1), list...)
 	f.write(nthKey(1), retractionOf(0, mistake))

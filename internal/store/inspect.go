@@ -99,13 +99,13 @@ type inspector struct {
 
 // newInspector returns an inspector that supports the given rules. The caller must release its
 // ledger.
-func newInspector(ruleVersion rules.RuleSet) (*inspector, error) {
+func newInspector(known rules.RuleSet) (*inspector, error) {
 	silent := slog.New(slog.DiscardHandler)
 	inMemory, err := openLedger(vfs.NewMem(), "inspected", silent, nil, func(error) {})
 	if err != nil {
 		return nil, err
 	}
-	return &inspector{ledger: inMemory, recordTenants: map[uint32]struct{}{}, rules: ruleVersion}, nil
+	return &inspector{ledger: inMemory, recordTenants: map[uint32]struct{}{}, rules: known}, nil
 }
 
 // add verifies one key-value pair, and accounts for it in i.contents. If the pair uses a key type
@@ -158,8 +158,8 @@ func (i *inspector) add(key, value []byte) error {
 }
 
 // require raises the minimum rules version that is needed to restore the stream.
-func (i *inspector) require(ruleVersion version.Rules) {
-	i.contents.Rules = max(i.contents.Rules, ruleVersion)
+func (i *inspector) require(needed version.Rules) {
+	i.contents.Rules = max(i.contents.Rules, needed)
 }
 
 // addEvent verifies an event, and counts it.
@@ -207,8 +207,8 @@ func (i *inspector) addRecord(key, value []byte) (err error) {
 // addPolicy saves a policy version, which finish later loads along with its tenant.
 func (i *inspector) addPolicy(key, value []byte) error {
 	i.contents.Policies++
-	_, ruleVersion := readPolicyRules(value)
-	i.require(ruleVersion)
+	_, needed := readPolicyRules(value)
+	i.require(needed)
 
 	if err := checkLength(key, len(policyKey(0, 0))); err != nil {
 		return err

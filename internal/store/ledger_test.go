@@ -359,15 +359,15 @@ func (brokenReader) NewIter(*pebble.IterOptions) (*pebble.Iterator, error) { ret
 func TestReadErrorsAreReported(t *testing.T) {
 	t.Parallel()
 	var ledger brokenReader
-	ruleVersion := rules.KnownRules()
+	known := rules.KnownRules()
 	for name, read := range map[string]func() error{
 		"a policy": func() error { _, err := readPolicy(ledger, policyRef{1, 1}, 0); return err },
 		"policies": func() error { _, err := policyVersions(ledger, 1, 0, 1, 0); return err },
 		"the newest policy": func() error {
-			_, err := readNewestPolicy(ledger, new(policy.Tenant), ruleVersion)
+			_, err := readNewestPolicy(ledger, new(policy.Tenant), known)
 			return err
 		},
-		"tenants":      func() error { _, err := readTenants(ledger, 0, ruleVersion); return err },
+		"tenants":      func() error { _, err := readTenants(ledger, 0, known); return err },
 		"learners":     func() error { _, err := readLearners(ledger); return err },
 		"due evidence": func() error { _, err := readNextDue(ledger); return err },
 		"requests":     func() error { _, err := readRequests(ledger, 0); return err },

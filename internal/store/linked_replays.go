@@ -13,7 +13,8 @@ import (
 // An event that revokes an opt-out or adds a proof may be a replay of one that was first recorded
 // under a linked id. The replay must then take effect at the time of that first occurrence, called
 // its shared time. This file computes and stores shared times, as defined in
-// consent/fold_linked_replays.go. It also handles unlinks, whose effect depends on linked ids too:
+// internal/rules/fold_linked_replays.go. It also handles unlinks, whose effect depends on linked
+// ids too:
 // see dateUnlinks.
 
 // sharedRevocations are the kinds of events that revoke an opt-out under all ids of a person.

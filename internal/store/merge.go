@@ -89,11 +89,11 @@ func (m *Merger) NewShare(ctx context.Context, cluster *Store) (float64, error) 
 // newer policies to that copy. It returns the size of the result. It may be called only once, and
 // deletes the unpacked source.
 func (m *Merger) Merge(
-	ctx context.Context, cluster io.Reader, ruleVersion version.Rules,
+	ctx context.Context, cluster io.Reader, rulesVersion version.Rules,
 ) (MergeReport, Stats, error) {
 	// The rules order arrivals by log index, and then by time. The indexes of two logs can't be
 	// compared, so the events of both sides get the same one, as they do in a restore.
-	plan := &restorePlan{index: 1, rules: ruleVersion}
+	plan := &restorePlan{index: 1, rules: rulesVersion}
 	to, err := m.unpackCluster(ctx, cluster, plan)
 	if err != nil {
 		return MergeReport{}, Stats{}, err

@@ -100,7 +100,7 @@ func eachEventWithinSkew(txn *entryTxn, subject Key, from consent.Time, visit fu
 }
 
 // cancelsDespiteClock reports whether an opt-out is dated before a consent, but would have been
-// moved to its time if one server had received both: see event.Event.CorrectClockSkew.
+// moved to its time if one server had received both: see rules.CorrectClockSkew.
 func cancelsDespiteClock(optOut, given *storedEvent) bool {
 	asSent := *optOut.event
 	asSent.OccurredAt = asSent.SentAt()

@@ -93,8 +93,8 @@ func (f *mergeFilter) isForgotten(subject Key, record rules.Record) bool {
 	if len(record) == 0 {
 		return false
 	}
-	ruleVersion := f.expiry[record.Tenant()]
-	if ruleVersion == nil || ruleVersion.Expired(record) == nil {
+	expiry := f.expiry[record.Tenant()]
+	if expiry == nil || expiry.Expired(record) == nil {
 		return false
 	}
 

@@ -96,18 +96,18 @@ func (m policyMerger) copyVersions(
 	k := m.keeper
 	newest = own.Version
 	for version := first; version <= theirs.Policy.Version; version++ {
-		pol, err := readPolicy(k.from.snapshot.pinned, policyRef{theirs.Number, version}, 0)
+		stored, err := readPolicy(k.from.snapshot.pinned, policyRef{theirs.Number, version}, 0)
 		if err != nil {
 			return 0, err
 		}
 
 		// The copy must not predate the cluster's policy, which the restore of the merged state
 		// would then bring back. Nor may it predate a purge, which the next merge would then miss.
-		pol.PutAt = max(pol.PutAt, own.PutAt, k.merge.purgedBy[theirs.Number])
+		stored.PutAt = max(stored.PutAt, own.PutAt, k.merge.purgedBy[theirs.Number])
 
 		txn := k.begin()
-		if next, err := withPolicy(txn, txn.tenant(theirs.Name), &pol); err == nil {
-			newest = putPolicy(txn, next, &pol)
+		if next, err := withPolicy(txn, txn.tenant(theirs.Name), &stored); err == nil {
+			newest = putPolicy(txn, next, &stored)
 		}
 	}
 	return newest, nil

@@ -77,8 +77,8 @@ func TestAllowsNothing(t *testing.T) {
 			{from("crm", set(event.Attributes{Business: &no}))},
 		}},
 		"a replayed form, and the end of the link": {"web", b, [][]KeyedEvent{
-			{{a, form.Event}}, linkEvents(0, a, b), {{a, eventAt(event.Withdrawn, 0, "web")}}, {form},
-			{{b, eventAt(event.Unlinked, 0)}},
+			{{a, form.Event}}, linkEvents(0, a, b), {{a, eventAt(event.Withdrawn, 0, "web")}},
+			{form}, {{b, eventAt(event.Unlinked, 0)}},
 		}},
 		"a replayed form after the end of the link": {"web", b, [][]KeyedEvent{
 			{{a, form.Event}}, linkEvents(0, a, b), {{a, eventAt(event.Withdrawn, 0, "web")}},

@@ -56,7 +56,7 @@ func completeEvent(txn *entryTxn, keyed *KeyedEvent, isRestored bool) {
 }
 
 // idsOfUnlinked returns the Linked field for a new Unlinked event. Unlinking behaves differently in
-// different rules versions, and the field encodes which behavior applies: see package unlinkmode.
+// different rules versions, and the field encodes which behavior applies: see event.UnlinkMode.
 func idsOfUnlinked(key Key, writtenBy version.Rules, isRestored bool) []Key {
 	switch {
 	case writtenBy < version.FifthRules:
@@ -113,7 +113,7 @@ func foldOldReplay(
 	return true
 }
 
-// hasEqualEvent reports whether history contains event, using the equality rule of the first two
+// hasEqualEvent reports whether history contains ev, using the equality rule of the first two
 // releases.
 func hasEqualEvent(history []storedEvent, ev *event.Event) bool {
 	id := ev.ID()

@@ -44,9 +44,10 @@ type interruptedRefold struct {
 
 // loadOldLog returns the recorded log for a rules version from FirstRules to SeventhRules. The log
 // for SecondRules has more than 300 records.
-func loadOldLog(tb testing.TB, ruleVersion version.Rules) *oldLog {
+func loadOldLog(tb testing.TB, rulesVersion version.Rules) *oldLog {
 	tb.Helper()
-	return loadRecorded[*oldLog](tb, fmt.Sprintf("rules-%d.gob.gz", ruleVersion-version.FirstRules+1))
+	name := fmt.Sprintf("rules-%d.gob.gz", rulesVersion-version.FirstRules+1)
+	return loadRecorded[*oldLog](tb, name)
 }
 
 // LoadUpgradedSnapshot returns a snapshot of data written under rules versions 1 to 7 and refolded

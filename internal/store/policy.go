@@ -27,7 +27,7 @@ func etag(number int64, document []byte) string {
 // applyPolicy adds a version of a policy, unless the request was executed before, or the newest
 // version has the same document.
 func applyPolicy(
-	txn *entryTxn, command *PolicyCommand, payload payloadHash, ruleVersion version.Rules,
+	txn *entryTxn, command *PolicyCommand, payload payloadHash, rulesVersion version.Rules,
 ) Result {
 	first, found, err := firstOutcome(txn, command.RequestID, payload)
 	if err != nil {
@@ -67,7 +67,7 @@ func applyPolicy(
 		draft := &backend.PolicyVersion{
 			Document: command.Document,
 			PutAt:    txn.now,
-			Rules:    ruleVersion,
+			Rules:    rulesVersion,
 			Caller:   command.Caller,
 			Note:     command.Note,
 		}
@@ -96,7 +96,7 @@ func withPolicy(
 		return tenant, err
 	}
 
-	pol, err := txn.store.options.Rules.ParsePolicy(draft.Document, draft.Rules)
+	parsed, err := txn.store.options.Rules.ParsePolicy(draft.Document, draft.Rules)
 	if err != nil {
 		return tenant, err
 	}
@@ -107,7 +107,7 @@ func withPolicy(
 	}
 
 	// Bind interns the policy's new names, and fails at the tenant's name limit.
-	tenant.Policy, tenant.Names, err = pol.Replacing(tenant.Policy).Bind(number, tenant.Names)
+	tenant.Policy, tenant.Names, err = parsed.Replacing(tenant.Policy).Bind(number, tenant.Names)
 	return tenant, err
 }
 
@@ -137,12 +137,12 @@ type policyRef struct {
 
 // policy returns an existing policy version, even if the current log entry has only just added it.
 func (txn *entryTxn) policy(ref policyRef) (backend.PolicyVersion, error) {
-	if number, found := txn.policies[ref]; found {
-		return number, nil
+	if stored, found := txn.policies[ref]; found {
+		return stored, nil
 	}
-	number, err := readPolicy(txn.reader, ref, txn.meta.epoch)
+	stored, err := readPolicy(txn.reader, ref, txn.meta.epoch)
 	txn.fail(err)
-	return number, err
+	return stored, err
 }
 
 // hasVersion reports whether the given policy version has this document. After a purge, a new
@@ -158,12 +158,12 @@ func (txn *entryTxn) hasVersion(tenant *policy.Tenant, number int64, document []
 // policyResult builds the Result of a policy command from its outcome. For a retried command, that
 // is the outcome saved by the log entry that first executed it.
 func policyResult(txn *entryTxn, tenant policy.Tenant, executed outcome) Result {
-	number, err := txn.policy(policyRef{tenant.Number, executed.version})
+	stored, err := txn.policy(policyRef{tenant.Number, executed.version})
 	return Result{
 		Err:           err,
 		Revision:      consent.Revision{Epoch: txn.meta.epoch, Index: executed.index},
 		Stamp:         executed.stamp,
-		Policy:        &number,
+		Policy:        &stored,
 		PolicyChanged: executed.changed,
 	}
 }
@@ -182,23 +182,23 @@ const (
 
 // appendPolicy encodes a policy version in the oldest format that can represent it, for
 // compatibility with older releases.
-func appendPolicy(dst []byte, number *backend.PolicyVersion) []byte {
+func appendPolicy(dst []byte, stored *backend.PolicyVersion) []byte {
 	switch {
-	case number.Rules == version.FirstRules:
+	case stored.Rules == version.FirstRules:
 		// Policy commands of the first rules version have no Caller or Note to encode.
 		dst = append(dst, valueFormat)
-	case len(number.Note) > 0:
-		dst = binary.AppendUvarint(append(dst, notedFormat), uint64(number.Rules))
-		dst = appendBytes(appendBytes(dst, []byte(number.Caller)), number.Note)
-	case number.Caller != "":
-		dst = binary.AppendUvarint(append(dst, namedFormat), uint64(number.Rules))
-		dst = appendBytes(dst, []byte(number.Caller))
+	case len(stored.Note) > 0:
+		dst = binary.AppendUvarint(append(dst, notedFormat), uint64(stored.Rules))
+		dst = appendBytes(appendBytes(dst, []byte(stored.Caller)), stored.Note)
+	case stored.Caller != "":
+		dst = binary.AppendUvarint(append(dst, namedFormat), uint64(stored.Rules))
+		dst = appendBytes(dst, []byte(stored.Caller))
 	default:
-		dst = binary.AppendUvarint(append(dst, ruledFormat), uint64(number.Rules))
+		dst = binary.AppendUvarint(append(dst, ruledFormat), uint64(stored.Rules))
 	}
 
-	dst = binary.AppendUvarint(dst, uint64(number.PutAt))
-	return append(binary.AppendUvarint(dst, number.Revision.Index), number.Document...)
+	dst = binary.AppendUvarint(dst, uint64(stored.PutAt))
+	return append(binary.AppendUvarint(dst, stored.Revision.Index), stored.Document...)
 }
 
 // readPolicy reads a policy version, or returns consent.ErrUnknownVersion.
@@ -213,24 +213,24 @@ func readPolicy(from pebble.Reader, ref policyRef, epoch uint64) (backend.Policy
 // decodePolicy decodes a value written by appendPolicy, or returns ErrLedger. The value stores only
 // the log index, so the caller supplies the revision's epoch.
 func decodePolicy(ref policyRef, value []byte, epoch uint64) (backend.PolicyVersion, error) {
-	reader, ruleVersion := readPolicyRules(value)
-	number := backend.PolicyVersion{Version: ref.version, Rules: ruleVersion}
+	reader, rulesVersion := readPolicyRules(value)
+	stored := backend.PolicyVersion{Version: ref.version, Rules: rulesVersion}
 	if reader.Err == nil && value[0] >= namedFormat {
-		number.Caller = string(reader.Bytes())
+		stored.Caller = string(reader.Bytes())
 	}
 	if reader.Err == nil && value[0] == notedFormat {
-		number.Note = reader.Bytes()
+		stored.Note = reader.Bytes()
 	}
-	number.PutAt = consent.Time(reader.Uvarint())
-	number.Revision = consent.Revision{Epoch: epoch, Index: reader.Uvarint()}
+	stored.PutAt = consent.Time(reader.Uvarint())
+	stored.Revision = consent.Revision{Epoch: epoch, Index: reader.Uvarint()}
 	if reader.Err != nil {
-		return number, fmt.Errorf("%w: decoding policy version %d of tenant %d: %w",
+		return stored, fmt.Errorf("%w: decoding policy version %d of tenant %d: %w",
 			ErrLedger, ref.version, ref.tenant, reader.Err)
 	}
 
-	number.Document = reader.Rest
-	number.ETag = etag(ref.version, number.Document)
-	return number, nil
+	stored.Document = reader.Rest
+	stored.ETag = etag(ref.version, stored.Document)
+	return stored, nil
 }
 
 // readPolicyRules returns the rules for parsing a policy, and a reader for the fields after them.
@@ -243,40 +243,40 @@ func readPolicyRules(value []byte) (fieldReader, version.Rules) {
 	}
 
 	reader := readFields(value[1:])
-	ruleVersion := reader.Uvarint()
-	if ruleVersion == 0 || ruleVersion > math.MaxUint32 {
-		reader.Fail(fmt.Errorf("invalid policy rules version %d", ruleVersion))
+	number := reader.Uvarint()
+	if number == 0 || number > math.MaxUint32 {
+		reader.Fail(fmt.Errorf("invalid policy rules version %d", number))
 	}
-	return reader, version.Rules(ruleVersion)
+	return reader, version.Rules(number)
 }
 
 var errNamesWithoutNumbers = errors.New("names are missing from the tenant's name table")
 
 // readNewestPolicy returns a tenant's newest policy, bound to its names, or nil if there is none.
 func readNewestPolicy(
-	from pebble.Reader, tenant *policy.Tenant, ruleVersion rules.RuleSet,
+	from pebble.Reader, tenant *policy.Tenant, known rules.RuleSet,
 ) (*policy.Policy, error) {
 	versions, err := policyVersions(from, tenant.Number, 0, 1, 0)
 	if err != nil || len(versions) == 0 {
 		return nil, err
 	}
-	return bindPolicy(from, &versions[0], tenant, ruleVersion)
+	return bindPolicy(from, &versions[0], tenant, known)
 }
 
 // bindPolicy parses a stored policy version, and binds it to the tenant's name table.
 func bindPolicy(
-	from pebble.Reader, number *backend.PolicyVersion, tenant *policy.Tenant,
-	ruleVersion rules.RuleSet,
+	from pebble.Reader, stored *backend.PolicyVersion, tenant *policy.Tenant,
+	known rules.RuleSet,
 ) (*policy.Policy, error) {
-	if number.Rules > ruleVersion.Newest {
+	if stored.Rules > known.Newest {
 		return nil, fmt.Errorf(
 			"%w: %w (the policy of tenant %q needs rules version %d, but the maximum is %d)",
-			ErrLedger, ErrFormat, tenant.Name, number.Rules, ruleVersion.Newest)
+			ErrLedger, ErrFormat, tenant.Name, stored.Rules, known.Newest)
 	}
 
 	// The document was valid when it was stored, so a parse error indicates an incompatible
 	// release.
-	pol, err := ruleVersion.ParsePolicy(number.Document, number.Rules)
+	pol, err := known.ParsePolicy(stored.Document, stored.Rules)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w: loading policy of tenant %q: %w",
 			ErrLedger, ErrFormat, tenant.Name, err)
@@ -285,19 +285,19 @@ func bindPolicy(
 	// Records may refer to channels and permissions that only older policy versions declare. Those
 	// versions provide a channel's kind, and whether a permission was renamed.
 	needsOlder := tenant.Names.HasOwnChannels() || hasUndeclaredPermission(tenant.Names, pol)
-	for before := number.Version - 1; before > 0 && needsOlder; before-- {
+	for before := stored.Version - 1; before > 0 && needsOlder; before-- {
 		older, err := readPolicy(from, policyRef{tenant.Number, before}, 0)
 		if err != nil && !errors.Is(err, consent.ErrUnknownVersion) {
 			return nil, err
 		}
 		// Skip missing or unparsable versions. A channel declared only in such a version matches
 		// every channel kind.
-		if parsed, err := ruleVersion.ParsePolicy(older.Document, older.Rules); err == nil {
+		if parsed, err := known.ParsePolicy(older.Document, older.Rules); err == nil {
 			pol = pol.Replacing(parsed)
 		}
 	}
 
-	bound, names, err := pol.Bind(number.Version, tenant.Names)
+	bound, names, err := pol.Bind(stored.Version, tenant.Names)
 	if err != nil {
 		return nil, fmt.Errorf("%w: loading policy of tenant %q: %w", ErrLedger, tenant.Name, err)
 	}
@@ -334,8 +334,8 @@ func policyVersions(
 
 		// The value is copied, because the document refers to it after the iterator has moved on.
 		ref := policyRef{tenant, int64(binary.BigEndian.Uint64(iter.Key()[tenantPrefixBytes:]))}
-		number, err := decodePolicy(ref, bytes.Clone(value), epoch)
-		versions = append(versions, number)
+		stored, err := decodePolicy(ref, bytes.Clone(value), epoch)
+		versions = append(versions, stored)
 		if err != nil {
 			return versions, closeIter(iter, err)
 		}

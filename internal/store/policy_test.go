@@ -235,11 +235,13 @@ func TestDamagedPoliciesAreRefused(t *testing.T) {
 func TestPolicyFormats(t *testing.T) {
 	t.Parallel()
 	for value, want := range map[string]backend.PolicyVersion{
-		"\x02\x07\x09doc":                   {},
-		"\x03\x04\x07\x09doc":               {Rules: version.FifthRules},
-		"\x04\x05\x03dpo\x07\x09doc":        {Rules: version.SixthRules, Caller: "dpo"},
-		"\x05\x05\x00\x03why\x07\x09doc":    {Rules: version.SixthRules, Note: []byte("why")},
-		"\x05\x05\x03dpo\x03why\x07\x09doc": {Rules: version.SixthRules, Caller: "dpo", Note: []byte("why")},
+		"\x02\x07\x09doc":                {},
+		"\x03\x04\x07\x09doc":            {Rules: version.FifthRules},
+		"\x04\x05\x03dpo\x07\x09doc":     {Rules: version.SixthRules, Caller: "dpo"},
+		"\x05\x05\x00\x03why\x07\x09doc": {Rules: version.SixthRules, Note: []byte("why")},
+		"\x05\x05\x03dpo\x03why\x07\x09doc": {
+			Rules: version.SixthRules, Caller: "dpo", Note: []byte("why"),
+		},
 	} {
 		want.PutAt, want.Revision.Index, want.Document = 7, 9, []byte("doc")
 		want.ETag = etag(0, want.Document)

@@ -144,7 +144,8 @@ func TestRestoreKeepsReassignment(t *testing.T) {
 			eventAt(event.Invalidated, firstStamp-hour), eventAt(event.Unlinked, firstStamp-hour),
 		},
 		"with a date": {
-			eventAt(event.Invalidated, firstStamp-hour), eventAt(event.Unlinked, firstStamp-25*hour),
+			eventAt(event.Invalidated, firstStamp-hour),
+			eventAt(event.Unlinked, firstStamp-25*hour),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

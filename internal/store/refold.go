@@ -100,10 +100,10 @@ func (s *Store) SubjectsToRefold(after *Key, limit int) (subjects []Key, next *K
 
 // subjectsToRefold is like SubjectsToRefold, for records that are older than the given rules.
 func subjectsToRefold(
-	from pebble.Reader, ruleVersion version.Rules, after *Key, limit int,
+	from pebble.Reader, rulesVersion version.Rules, after *Key, limit int,
 ) (subjects []Key, next *Key, err error) {
 	next, err = scanRecords(from, after, func(key Key, record rules.Record) (more bool) {
-		if record.NeedsRefold(ruleVersion) {
+		if record.NeedsRefold(rulesVersion) {
 			subjects = append(subjects, key)
 		}
 		return len(subjects) < limit

@@ -51,7 +51,8 @@ func TestBlockingEventsDuringRestore(t *testing.T) {
 			before := slices.Clone(f.record(nthKey(1)))
 			no := f.command(nthKey(1), eventAt(event.Withdrawn, 0, "newsletter/email"))
 			yes := f.command(nthKey(3), granted(0, "newsletter/email"))
-			both := f.command(nthKey(1), eventAt(event.Withdrawn, 0), granted(0, "newsletter/email"))
+			both := f.command(nthKey(1),
+				eventAt(event.Withdrawn, 0), granted(0, "newsletter/email"))
 			results := f.apply(no, yes, both)
 			for i, r := range results {
 				isAccepted := i == 0

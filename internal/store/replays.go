@@ -131,7 +131,7 @@ func (p *replayPruner) replaceReplay(foldCtx rules.FoldContext) {
 		}
 
 		// Record which link was replaced, so that it applies again if the new link is retracted:
-		// see consent/fold_links.go.
+		// see internal/rules/fold_links.go.
 		if added.event.Kind == event.Linked {
 			added.event.Replaces = previous.at
 		}

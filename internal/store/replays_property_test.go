@@ -60,8 +60,11 @@ func (f *feeder) replayOne(rt *rapid.T, key Key) {
 	yes := true
 	f.apply(f.command(key, granted(0, "news/email", "stock/email"), event.Event{
 		Kind: event.AttributesSet, Evidence: event.Evidence{Source: "shop"},
-		Attributes: event.Attributes{Relationship: event.RelationshipCustomer, AddressFromSale: &yes,
-			OptOutNoticeGiven: &yes},
+		Attributes: event.Attributes{
+			Relationship:      event.RelationshipCustomer,
+			AddressFromSale:   &yes,
+			OptOutNoticeGiven: &yes,
+		},
 	}))
 	var sent []event.Event
 	for range rapid.IntRange(1, 8).Draw(rt, "events") {
@@ -81,7 +84,8 @@ func (f *feeder) replayOne(rt *rapid.T, key Key) {
 		}
 		if rapid.IntRange(0, 9).Draw(rt, "retracts") == 0 {
 			known := history(f.tb, f.store, key)
-			if of := known[rapid.IntRange(0, len(known)-1).Draw(rt, "retracted")]; of.Event.Kind != event.Erased {
+			of := known[rapid.IntRange(0, len(known)-1).Draw(rt, "retracted")]
+			if of.Event.Kind != event.Erased {
 				e = retractionOf(0, of.Event)
 			}
 		}

@@ -192,7 +192,7 @@ func (c *replicaSet) note(step string) {
 }
 
 // step applies an entry with one write per person, and compares the replicas.
-func (c *replicaSet) step(ruleVersion version.Rules) {
+func (c *replicaSet) step(rulesVersion version.Rules) {
 	c.stamp += oneOf(c.dice, 0, 0, 0, minute, 24*hour)
 	c.undoOrRestore()
 
@@ -203,14 +203,14 @@ func (c *replicaSet) step(ruleVersion version.Rules) {
 	}
 	c.prepareReplicas()
 
-	c.note(fmt.Sprintf("at %d, rules %d, import %d:", c.stamp+second, ruleVersion, imported))
+	c.note(fmt.Sprintf("at %d, rules %d, import %d:", c.stamp+second, rulesVersion, imported))
 	var commands []Command
 	for _, p := range c.people {
 		command := c.command(Key{})
-		command.Rules = ruleVersion
+		command.Rules = rulesVersion
 		command.Write.Import = imported != 0
 		command.Write.ImportNumber = imported
-		command.Write.Events = p.nextWrite(c.feeder, ruleVersion)
+		command.Write.Events = p.nextWrite(c.feeder, rulesVersion)
 		commands = append(commands, command)
 	}
 
@@ -368,7 +368,7 @@ func newSyncedPerson(d dice, ids ...Key) *syncedPerson {
 	return p
 }
 
-func (p *syncedPerson) nextWrite(f *feeder, ruleVersion version.Rules) (events []KeyedEvent) {
+func (p *syncedPerson) nextWrite(f *feeder, rulesVersion version.Rules) (events []KeyedEvent) {
 	for range oneOf(p.dice, 1, 1, 1, 2, 3) {
 		id := p.ids[0]
 		if slices.Contains(p.kinds, event.Linked) {
@@ -376,7 +376,7 @@ func (p *syncedPerson) nextWrite(f *feeder, ruleVersion version.Rules) (events [
 		}
 
 		e := p.nextEvent(f.stamp, f.foldedEvents(id))
-		e.SaleDayAssumed = e.SaleDayAssumed && ruleVersion >= version.SeventhRules
+		e.SaleDayAssumed = e.SaleDayAssumed && rulesVersion >= version.SeventhRules
 		p.story += fmt.Sprintf("\n  id %d: %s", slices.Index(p.ids, id), eventText(&e))
 		if e.Kind == event.Linked {
 			events = append(events, linkEvents(e.OccurredAt, slices.Clone(p.ids)...)...)

@@ -631,11 +631,11 @@ func (k *survivorKeeper) keepPolicies(
 
 	newest = backup.Version
 	for number := first; number <= tenant.Policy.Version; number++ {
-		pol, err := readPolicy(k.from.snapshot.pinned, policyRef{tenant.Number, number}, 0)
+		stored, err := readPolicy(k.from.snapshot.pinned, policyRef{tenant.Number, number}, 0)
 		if err != nil {
 			return 0, err
 		}
-		isNewer := pol.PutAt > backup.PutAt && !bytes.Equal(pol.Document, backup.Document)
+		isNewer := stored.PutAt > backup.PutAt && !bytes.Equal(stored.Document, backup.Document)
 		if diverges && !isNewer {
 			continue
 		}
@@ -643,8 +643,8 @@ func (k *survivorKeeper) keepPolicies(
 		// Skip a policy that would exceed the maximum number of names or tenants, rather than abort
 		// the restore.
 		txn := k.begin()
-		if next, err := withPolicy(txn, txn.tenant(name), &pol); err == nil {
-			newest = putPolicy(txn, next, &pol)
+		if next, err := withPolicy(txn, txn.tenant(name), &stored); err == nil {
+			newest = putPolicy(txn, next, &stored)
 		}
 	}
 	return newest, nil

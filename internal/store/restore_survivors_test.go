@@ -164,7 +164,9 @@ func drawFact(t *rapid.T) event.Event {
 		e.Objection = event.ObjectionKind(rapid.SampledFrom([]int{0, 1, 3}).Draw(t, "objection"))
 	case event.AttributesSet:
 		e.Attributes = event.Attributes{
-			Relationship: event.RelationshipCustomer, AddressFromSale: &yes, OptOutNoticeGiven: &yes,
+			Relationship:      event.RelationshipCustomer,
+			AddressFromSale:   &yes,
+			OptOutNoticeGiven: &yes,
 		}
 	}
 	return e
@@ -183,7 +185,9 @@ func TestRestoreKeepsBlockingEvents(t *testing.T) {
 		given bool
 	}{
 		{"nothing", func(*feeder) {}, 0, true},
-		{"a withdrawal", func(f *feeder) { f.newest(eventAt(event.Withdrawn, 0, games)) }, 1, false},
+		{"a withdrawal", func(f *feeder) {
+			f.newest(eventAt(event.Withdrawn, 0, games))
+		}, 1, false},
 		{"an objection, and its end", func(f *feeder) {
 			f.newest(eventAt(event.Objected, 0, games))
 			f.newest(lift)
@@ -327,7 +331,8 @@ func TestRestoreInPieces(t *testing.T) {
 		e := eventAt(event.Withdrawn, 0, "news/email")
 		switch {
 		case i%keepBatch == 7:
-			e = event.Event{Kind: event.AttributesSet, Attributes: event.Attributes{Country: &country}}
+			attributes := event.Attributes{Country: &country}
+			e = event.Event{Kind: event.AttributesSet, Attributes: attributes}
 		case i%2 == 0:
 			e = granted(0, "news/email")
 			e.Evidence.Reference = fmt.Sprint("form-", i)

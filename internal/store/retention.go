@@ -78,7 +78,7 @@ func (r *retentionChanges) deleteExpired(txn *entryTxn, c *retention.Command) {
 	if !hasState || tenant == nil || tenant.Policy == nil || tenant.Policy.Version != c.Policy {
 		return
 	}
-	ruleVersion := retention.NewRules(tenant, state.Clock.Trusted)
+	expiry := retention.NewRules(tenant, state.Clock.Trusted)
 
 	r.eachSubject(txn, c, func(subject *deletedSubject) bool {
 		// Keep a subject that this entry has touched, because its new events aren't in the ledger
@@ -96,7 +96,7 @@ func (r *retentionChanges) deleteExpired(txn *entryTxn, c *retention.Command) {
 			return false
 		}
 
-		footprint := ruleVersion.Expired(subject.record)
+		footprint := expiry.Expired(subject.record)
 		if footprint != nil {
 			state = state.WithDeleted(footprint, tenant.Names, c.Floor, txn.now)
 		}

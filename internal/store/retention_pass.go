@@ -87,12 +87,12 @@ func (s *Store) DeleteExpired(ctx context.Context, commit Committer) (deleted in
 			return err
 		}
 
-		ruleVersion := map[uint32]*retention.Rules{}
+		expiry := map[uint32]*retention.Rules{}
 		commands := map[uint32]retention.Command{}
 		states := st.retention.Load().Tenants
 		for _, tenant := range st.tenants() {
 			if state, found := states[tenant.Number]; found && retention.IsEnabled(tenant.Policy) {
-				ruleVersion[tenant.Number] = retention.NewRules(tenant, state.Clock.Trusted)
+				expiry[tenant.Number] = retention.NewRules(tenant, state.Clock.Trusted)
 				commands[tenant.Number] = retention.Command{
 					Step:    retention.DeleteExpired,
 					Tenant:  tenant.Number,
@@ -101,13 +101,13 @@ func (s *Store) DeleteExpired(ctx context.Context, commit Committer) (deleted in
 				}
 			}
 		}
-		if len(ruleVersion) == 0 {
+		if len(expiry) == 0 {
 			return nil
 		}
 
 		defer func() { deleted = pass.proposed }()
 		return pass.run(commands, func(record rules.Record) bool {
-			return ruleVersion[record.Tenant()].Expired(record) != nil
+			return expiry[record.Tenant()].Expired(record) != nil
 		})
 	})
 	return deleted, err

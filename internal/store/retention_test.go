@@ -219,7 +219,7 @@ func TestUndoAfterRetention(t *testing.T) {
 func TestDeletionYieldsToLaterCommands(t *testing.T) {
 	t.Parallel()
 	anna := nthKey(1)
-	pol := func(document string) func(*retentionFeeder) Command {
+	put := func(document string) func(*retentionFeeder) Command {
 		return func(f *retentionFeeder) Command {
 			return Command{Policy: &PolicyCommand{
 				Tenant: testTenant, RequestID: f.id(), Document: []byte(document),
@@ -242,8 +242,8 @@ func TestDeletionYieldsToLaterCommands(t *testing.T) {
 				Tenant: testTenant, Number: f.newestImport(), Subjects: []Key{anna},
 			}}
 		},
-		"a policy without the key": pol(keepingPolicy),
-		"any other policy":         pol(forgettingPolicy + "# a comment\n"),
+		"a policy without the key": put(keepingPolicy),
+		"any other policy":         put(forgettingPolicy + "# a comment\n"),
 		"a restore": func(f *retentionFeeder) Command {
 			return Command{Restore: &RestoreCommand{
 				Epoch: restoredEpoch, Replace: true, Piece: snapshotOf(f.tb, f.store),

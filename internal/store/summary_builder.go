@@ -173,7 +173,7 @@ func (b *summaryBuilder) add(
 	// A retraction and its target cancel out, so fold both as no-ops.
 	if retracts || (len(b.retracted) > 0 && b.retracted[ev.ID()]) {
 		// Retracting a link may restore the one it replaced. Detecting that needs the full history:
-		// see consent/fold_links.go.
+		// see internal/rules/fold_links.go.
 		if ev.Replaces != 0 {
 			return false
 		}

@@ -56,7 +56,8 @@ func TestSummaryIsNotEnough(t *testing.T) {
 			{eventAt(event.Unlinked, day(3)+second)}, {fromOtherSource},
 		},
 		"a late withdrawal precedes an authorisation": {
-			{authorised}, {granted(day(1), stock)}, {eventAt(event.Withdrawn, day(2), "news/email")},
+			{authorised}, {granted(day(1), stock)},
+			{eventAt(event.Withdrawn, day(2), "news/email")},
 			{eventAt(event.Withdrawn, day(2)+hour, stock)},
 		},
 		"an objection in the same write makes a revocation new": {
@@ -69,7 +70,8 @@ func TestSummaryIsNotEnough(t *testing.T) {
 			{granted(day(1)-hour, stock)},
 		},
 		"only the middle of equal objections has arrived before a revocation": {
-			{eventAt(event.ObjectionLifted, day(1), stock)}, {eventAt(event.Objected, day(3), stock)},
+			{eventAt(event.ObjectionLifted, day(1), stock)},
+			{eventAt(event.Objected, day(3), stock)},
 			{revocation}, {eventAt(event.Objected, day(2), stock)},
 			{eventAt(event.Objected, day(4), stock)},
 			{granted(day(5), stock)},

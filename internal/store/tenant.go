@@ -114,7 +114,7 @@ func (txn *entryTxn) writeTenants() {
 
 // readTenants returns all tenants by name, each with its names and its newest policy.
 func readTenants(
-	from pebble.Reader, epoch uint64, ruleVersion rules.RuleSet,
+	from pebble.Reader, epoch uint64, known rules.RuleSet,
 ) (map[string]*policy.Tenant, error) {
 	tenants := map[string]*policy.Tenant{}
 	err := scanPrefix(from, []byte{prefixTenant}, func(key, value []byte) (err error) {
@@ -131,7 +131,7 @@ func readTenants(
 		if err := readNames(from, tenant); err != nil {
 			return err
 		}
-		tenant.Policy, err = readNewestPolicy(from, tenant, ruleVersion)
+		tenant.Policy, err = readNewestPolicy(from, tenant, known)
 		return err
 	})
 	return tenants, err

@@ -27,7 +27,7 @@ func (t *topic) commands(h history, q question) []string {
 		if told.needsBackupBefore(s) {
 			lines = append(lines, "consentd cluster backup earlier.backup")
 		}
-		lines = append(lines, s.commands(q.setting)...)
+		lines = append(lines, s.commands(q.testPolicy)...)
 	}
 
 	if t.has("renamed") || told.ever(func(s *step) bool { return s.has(lacking | oldName) }) {
@@ -48,7 +48,7 @@ func policyCommand(document string) string {
 	return fmt.Sprintf("printf %q > policy.yaml\nconsentd policy apply policy.yaml", document)
 }
 
-func (s *step) commands(p *setting) (lines []string) {
+func (s *step) commands(p *testPolicy) (lines []string) {
 	switch s.verb {
 	case "restore":
 		return []string{"consentd cluster restore earlier.backup --replace"}

@@ -27,11 +27,16 @@
 //
 // # How to run it
 //
-//	LONG=1 go test ./store/enumerate -short         # one step shorter
-//	LONG=1 go test ./store/enumerate                # the full length, as .ci/run does
-//	make enumerate DEEPER=1 TOPICS='^links$'        # each extra step takes about 20 times as long
-//	LONG=1 go test ./store/enumerate -v -patterns   # all shortest patterns, one per line
-//	go test ./store/enumerate -v -history 'links: link a b; withdraw b; unlink a'
+// In this directory:
+//
+//	LONG=1 go test -short         # one step shorter
+//	LONG=1 go test                # the full length, as .ci/run does
+//	LONG=1 go test -v -patterns   # all shortest patterns, one per line
+//	go test -v -history 'links: link a b; withdraw b; unlink a'
+//
+// In the repository's root:
+//
+//	make enumerate DEEPER=1 TOPICS='^links$'   # each extra step takes about 20 times as long
 //
 // # When it fails
 //

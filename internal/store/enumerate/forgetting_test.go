@@ -38,7 +38,7 @@ const (
 
 // newsSettings describes one version of the test policy.
 type newsSettings struct {
-	*setting
+	*testPolicy
 	channel string
 
 	lacksKey, isLong, isRemoved bool
@@ -53,10 +53,10 @@ var amendments = map[string]func(*newsSettings){
 	"endless":    func(s *newsSettings) { s.neverExpires = true },
 	"unkey":      func(s *newsSettings) { s.lacksKey = true },
 	"extend":     func(s *newsSettings) { s.isLong = true },
-	"addbasis":   func(s *newsSettings) { s.setting = policyNamed("either") },
-	"addtcf":     func(s *newsSettings) { s.setting = policyNamed("tcf") },
-	"adddoi":     func(s *newsSettings) { s.setting = policyNamed("doi") },
-	"dropproof":  func(s *newsSettings) { s.setting = policyNamed("lax") },
+	"addbasis":   func(s *newsSettings) { s.testPolicy = policyNamed("either") },
+	"addtcf":     func(s *newsSettings) { s.testPolicy = policyNamed("tcf") },
+	"adddoi":     func(s *newsSettings) { s.testPolicy = policyNamed("doi") },
+	"dropproof":  func(s *newsSettings) { s.testPolicy = policyNamed("lax") },
 	"rename":     func(s *newsSettings) { s.channel = "mail" },
 	"addchannel": func(s *newsSettings) { s.hasSMS = true },
 	"advertise":  func(s *newsSettings) { s.mailsCustomers = true },
@@ -64,8 +64,8 @@ var amendments = map[string]func(*newsSettings){
 	"readd":      func(s *newsSettings) { s.isRemoved = false },
 }
 
-func policyNamed(name string) *setting {
-	return policies[slices.IndexFunc(policies, func(p *setting) bool { return p.name == name })]
+func policyNamed(name string) *testPolicy {
+	return policies[slices.IndexFunc(policies, func(p *testPolicy) bool { return p.name == name })]
 }
 
 func (s *newsSettings) file() string {
@@ -105,7 +105,7 @@ func (t *topic) questionsOfForgetting() (questions []question) {
 		for id := range 2 {
 			for options := range 4 {
 				questions = append(questions, question{
-					setting: first, id: id, about: about,
+					testPolicy: first, id: id, about: about,
 					withAlias: options&1 != 0, withString: options&2 != 0,
 				})
 			}
@@ -260,7 +260,7 @@ func (s *search) replayPairs(histories []history) *pairs {
 	p.replica.open(vfs.NewMem(), false)
 
 	first := newsSettings{
-		setting: s.policies[0], channel: s.policies[0].channel(), lacksKey: s.has("latekey"),
+		testPolicy: s.policies[0], channel: s.policies[0].channel(), lacksKey: s.has("latekey"),
 	}
 	var puts []store.Command
 	for i, h := range histories {

@@ -1,8 +1,8 @@
 package enumerate
 
-// setting is one configuration of the permission under test. Records don't depend on the policy, so
-// each history is checked under all of its topic's policies.
-type setting struct {
+// testPolicy is one configuration of the permission under test. Records don't depend on the
+// policy, so each history is checked under all of its topic's policies.
+type testPolicy struct {
 	name  string
 	keys  string // YAML keys of the purpose
 	top   string // additional top-level YAML keys
@@ -35,7 +35,7 @@ const (
 	assessed = noAds + "assessment: LIA-1, notice_at_collection: true, "
 )
 
-var policies = []*setting{
+var policies = []*testPolicy{
 	{name: "consent", keys: ads + "bases: [consent]", listsConsent: true, marketing: true},
 	{
 		name: "lax", keys: ads + "bases: [consent], proof_required: false",
@@ -117,7 +117,7 @@ func countryRules(inGermany string) string {
 }
 
 // document returns the policy's YAML. Passing oldName or lacking selects the corresponding variant.
-func (p *setting) document(version word) string {
+func (p *testPolicy) document(version word) string {
 	others := p.top + "purposes:\n  offers: {" + ads + "bases: [consent], channels: {email: }}\n"
 
 	switch version {
@@ -130,26 +130,26 @@ func (p *setting) document(version word) string {
 	}
 }
 
-func (p *setting) channel() string {
+func (p *testPolicy) channel() string {
 	if p.onWeb {
 		return "web"
 	}
 	return "email"
 }
 
-func (p *setting) permission() string { return "news/" + p.channel() }
+func (p *testPolicy) permission() string { return "news/" + p.channel() }
 
-func (p *setting) advertises() bool { return p.marketing || p.profiling }
+func (p *testPolicy) advertises() bool { return p.marketing || p.profiling }
 
 // answerDecides reports whether the non-consent legal basis stops applying once the person has been
 // asked for consent. Per the manual, the only exception is email advertising to existing customers.
-func (p *setting) answerDecides() bool { return p.listsConsent && p.basis == always }
+func (p *testPolicy) answerDecides() bool { return p.listsConsent && p.basis == always }
 
 // isAbout reports whether the opt-out's scope affects the non-consent legal basis. Unsubscribing
 // from one newsletter stops all advertising without consent.
-func (p *setting) isAbout(optOut *step) bool { return !optOut.has(offers) || p.basis == bySale }
+func (p *testPolicy) isAbout(optOut *step) bool { return !optOut.has(offers) || p.basis == bySale }
 
-func (p *setting) heedsObjection(objection *step) bool {
+func (p *testPolicy) heedsObjection(objection *step) bool {
 	switch {
 	case objection.has(toProfiling):
 		return p.profiling

@@ -12,7 +12,7 @@ import (
 
 // question is a check of the permission, for one id and under one policy.
 type question struct {
-	*setting
+	*testPolicy
 	id         int
 	yearsLater bool // if false, the check runs shortly after the last step
 
@@ -58,7 +58,7 @@ func (s questionSet) answer(question int) string {
 type topic struct {
 	topicSpec
 	letters   []*letter
-	policies  []*setting
+	policies  []*testPolicy
 	options   []string
 	questions []question
 	ids       int
@@ -84,9 +84,9 @@ func newTopic(spec topicSpec) (*topic, error) {
 
 	for _, p := range t.policies {
 		for id := range t.ids {
-			t.questions = append(t.questions, question{setting: p, id: id})
+			t.questions = append(t.questions, question{testPolicy: p, id: id})
 			if t.has("later") {
-				t.questions = append(t.questions, question{setting: p, id: id, yearsLater: true})
+				t.questions = append(t.questions, question{testPolicy: p, id: id, yearsLater: true})
 			}
 		}
 	}
@@ -106,7 +106,8 @@ func newTopic(spec topicSpec) (*topic, error) {
 
 func (t *topic) readSettings() error {
 	for name := range strings.FieldsSeq(t.settings) {
-		switch i := slices.IndexFunc(policies, func(p *setting) bool { return p.name == name }); {
+		hasName := func(p *testPolicy) bool { return p.name == name }
+		switch i := slices.IndexFunc(policies, hasName); {
 		case i >= 0:
 			t.policies = append(t.policies, policies[i])
 		case slices.Contains(options, name):
@@ -116,7 +117,7 @@ func (t *topic) readSettings() error {
 		}
 	}
 
-	isOnOtherChannel := func(p *setting) bool { return p.onWeb != t.policies[0].onWeb }
+	isOnOtherChannel := func(p *testPolicy) bool { return p.onWeb != t.policies[0].onWeb }
 	if len(t.policies) == 0 || slices.ContainsFunc(t.policies, isOnOtherChannel) {
 		return fmt.Errorf("invalid settings %q: need at least one policy, and all policies must "+
 			"use the same channel", t.settings)

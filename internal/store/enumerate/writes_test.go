@@ -58,7 +58,7 @@ func (s *step) setTime(e *event.Event) {
 }
 
 // setDatesOfString sets the dates of a consent derived from a TC string, as described in
-// consent/decide_recorded_string.go.
+// internal/rules/decide_recorded_string.go.
 func (s *step) setDatesOfString(e *event.Event) {
 	date := startOfDay(s.firstAt)
 	switch {

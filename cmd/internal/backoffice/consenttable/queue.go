@@ -16,7 +16,7 @@ import (
 
 // choice holds the permissions for which a table row has the same answer and time.
 type choice struct {
-	number     uint64 // row number sent to the server: see package rownumber
+	number     uint64 // row number sent to the server: see lists.RowNumbers
 	file, line int    // file is an index into Input.Paths
 
 	id          string

@@ -557,7 +557,8 @@ func FuzzTable(f *testing.F) {
 			for _, ev := range events {
 				_, reason := consent.CheckableSubject(ev.GetSubject(), false)
 				at := ev.GetOccurredAt().AsTime()
-				isTimeValid := at.After(event.MinTime.Std()) && at.Before(time.Now().AddDate(0, 0, 2))
+				latest := time.Now().AddDate(0, 0, 2)
+				isTimeValid := at.After(event.MinTime.Std()) && at.Before(latest)
 				if reason != "" || !isTimeValid || len(ev.GetScope().GetPermissions()) != 1 {
 					t.Errorf("readEvents() returned %v, want a valid subject, a valid time and "+
 						"one permission", ev)

@@ -295,7 +295,9 @@ func TestRecordActions(t *testing.T) {
 		},
 		{
 			name: "the end of a restriction", action: "restrict",
-			before: []*consentv1.Event{consents, eventOf(consentv1.EventKind_EVENT_KIND_RESTRICTED)},
+			before: []*consentv1.Event{
+				consents, eventOf(consentv1.EventKind_EVENT_KIND_RESTRICTED),
+			},
 			fields: url.Values{"restriction": {"ends"}}, anna: everything,
 			newAnna: "newsletter/post offers/post",
 		},

@@ -298,7 +298,8 @@ func TestErasureOfUnknownID(t *testing.T) {
 func TestKindNames(t *testing.T) {
 	t.Parallel()
 	for number, name := range consentv1.EventKind_name {
-		if people.EventName(strings.TrimPrefix(name, "EVENT_KIND_")) == (rules.LocalizedText{}) && number != 0 {
+		shown := people.EventName(strings.TrimPrefix(name, "EVENT_KIND_"))
+		if shown == (rules.LocalizedText{}) && number != 0 {
 			t.Errorf("EventName(%s) is empty, want a display name for receipts", name)
 		}
 	}

@@ -128,7 +128,7 @@ func (r *request) loadField(data *formData, field string) (err error) {
 	return err
 }
 
-// newestNotice returns the highest current notice version in policy, or 0.
+// newestNotice returns the highest current notice version in a policy, or 0.
 func newestNotice(pol *policy.Policy) (version uint32) {
 	if pol == nil {
 		return 0
@@ -398,7 +398,7 @@ func stillAllowed(
 	return list
 }
 
-// isBlocking reports whether event is a blocking event or records a guardian's refusal.
+// isBlocking reports whether ev is a blocking event or records a guardian's refusal.
 func isBlocking(ev *consentv1.Event) bool {
 	facts := ev.GetAttributes()
 	isRefusal := facts != nil && facts.GuardianAuthorised != nil && !facts.GetGuardianAuthorised()

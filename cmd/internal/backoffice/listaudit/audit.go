@@ -1,5 +1,5 @@
-// Package listaudit checks whether each person on a mailing list may still be contacted, and suggests a
-// remedy for each denial.
+// Package listaudit checks whether each person on a mailing list may still be contacted, and
+// suggests a remedy for each denial.
 package listaudit
 
 import (

@@ -79,7 +79,8 @@ purposes:
 			born(2, "1980-01-01"), born(3, "2015-01-01"),
 		}, nil, "ATTRIBUTES_SET 3"},
 		{"a consent with its confirmation and proof", news, []*consentv1.Event{
-			eventOn("", consentv1.EventKind_EVENT_KIND_REQUESTED, 0, news), eventOn("", granted, 1, news),
+			eventOn("", consentv1.EventKind_EVENT_KIND_REQUESTED, 0, news),
+			eventOn("", granted, 1, news),
 			proven(eventOn("", consentv1.EventKind_EVENT_KIND_CONFIRMED, 2, news), "c/1"),
 			proven(eventOn("", consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED, 3, news), "f/1"),
 			eventOn("", granted, 4, web),
@@ -177,7 +178,8 @@ func TestDecidedByProperty(t *testing.T) {
 				}
 				for i, e := range decided {
 					_, without := explain(slices.Concat(decided[:i], decided[i+1:]))
-					if without == all && e.Kind != event.Confirmed && e.Kind != event.EvidenceAdded {
+					isProof := e.Kind == event.Confirmed || e.Kind == event.EvidenceAdded
+					if without == all && !isProof {
 						t.Fatalf("%s: decision %s is unchanged without event %s, want every event "+
 							"in DecidedBy (%s) except Confirmed and EvidenceAdded to be necessary",
 							permission, all, e.Kind, dated(x.GetDecidedBy()))

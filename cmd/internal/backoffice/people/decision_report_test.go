@@ -101,7 +101,8 @@ func TestRuling(t *testing.T) {
 		},
 		{
 			"refused under another id", news, []*consentv1.Event{
-				proven(0, news), link, eventOn("1001", refused, 18, news), eventOn("", used, 20, news),
+				proven(0, news), link, eventOn("1001", refused, 18, news),
+				eventOn("", used, 20, news),
 			},
 			"No: the person was asked, and refused 2 days before",
 			"Nein: die Person wurde gefragt und hat 2 Tage vorher abgelehnt", "20",

@@ -171,7 +171,8 @@ func (f *File) portableEvents(i int) (events []*consentv1.Event, closed []string
 	for _, e := range effectiveEvents(s.Events) {
 		ev := withSubject(e.GetEvent(), s.ID)
 		switch kind := event.Kind(ev.GetKind()); {
-		case kind.ChangesLinks(), kind == event.Confirmed && len(ev.GetScope().GetPermissions()) == 0:
+		case kind.ChangesLinks(),
+			kind == event.Confirmed && len(ev.GetScope().GetPermissions()) == 0:
 			continue // skip link changes, and confirmations whose method verifies no address
 		case EventOf(ev).IsDenial():
 			// Drop the terms of a blocking event, such as an invalid consent. Their expiry may
@@ -364,7 +365,7 @@ func (f *File) correctReplays(s *Subject, events []*consentv1.Event) []*consentv
 	return events
 }
 
-// datedByRecord returns a copy of event, backdated to the record's earliest consent for any of the
+// datedByRecord returns a copy of ev, backdated to the record's earliest consent for any of the
 // event's permissions. It never moves the time forward.
 func datedByRecord(ev *consentv1.Event, record *consentv1.SubjectRecord) *consentv1.Event {
 	dated := proto.CloneOf(ev)

@@ -234,7 +234,8 @@ func TestStatedAge(t *testing.T) {
 			tenant, stated := f.tenant(t, hindsightPolicy), described(id, &consentv1.Attributes{})
 			stated.Evidence, stated.OccurredAt = &consentv1.Evidence{}, onDay(tt.day)
 			SetAge(stated, tt.age, time.UTC)
-			tenant.write(t, tt.basis, stated, eventOn(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
+			use := eventOn(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news)
+			tenant.write(t, tt.basis, stated, use)
 			if id != anna {
 				tenant.write(t, link)
 			}
@@ -483,7 +484,8 @@ func TestAgeStaysAge(t *testing.T) {
 	e.Evidence = &consentv1.Evidence{}
 	e.OccurredAt = timestamppb.New(time.Date(2025, 12, 31, 23, 30, 0, 0, time.UTC))
 	SetAge(e, 12, time.FixedZone("", 3600))
-	tenant.write(t, e, proven(0, news), eventOn(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news))
+	use := eventOn(anna, consentv1.EventKind_EVENT_KIND_USED, 20, news)
+	tenant.write(t, e, proven(0, news), use)
 	var letter strings.Builder
 	if err := tenant.read(t, anna).HTML(&letter, "de"); err != nil {
 		t.Fatal(err)

@@ -35,7 +35,9 @@ func play(story string) *histories {
 			ids = append(ids, keyOf(letter))
 		}
 
-		e := event.Event{Kind: event.Linked, OccurredAt: consent.Time(i + 1), Linked: ids, Anew: true}
+		e := event.Event{
+			Kind: event.Linked, OccurredAt: consent.Time(i + 1), Linked: ids, Anew: true,
+		}
 		if isUnlink {
 			e.Kind, e.Linked, e.Prompt = event.Unlinked, []Key{ids[0], ids[0]}, true
 		}
