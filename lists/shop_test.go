@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/protoevent"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
@@ -165,7 +165,7 @@ func readShopList(t *testing.T, file string, history map[string][]event.Event) (
 		}
 		for _, row := range readAll(t, openList(t, list.o, shop+file)) {
 			for _, e := range row.Events {
-				ev := people.EventOf(e)
+				ev := protoevent.Event(e)
 				noError(t, event.Validate(ev))
 				subject := normalizeSubject(row.Subject)
 				history[subject] = append(history[subject], ev)
