@@ -87,18 +87,9 @@ func refoldLong(
 	return true
 }
 
-// SubjectsToRefold returns up to limit subjects whose records have older rules, in key order,
-// starting after the given key. next is the cursor for the next page, or nil. A page may be empty,
-// because one call scans a limited number of records.
-func (s *Store) SubjectsToRefold(after *Key, limit int) (subjects []Key, next *Key, err error) {
-	err = s.withState(func(st *state) error {
-		subjects, next, err = subjectsToRefold(st.ledger.db, version.NewestRules, after, limit)
-		return err
-	})
-	return subjects, next, err
-}
-
-// subjectsToRefold is like SubjectsToRefold, for records that are older than the given rules.
+// subjectsToRefold returns up to limit subjects whose records are older than the given rules, in
+// key order, starting after the given key. next is the cursor for the next page, or nil. A page may
+// be empty, because one call scans a limited number of records.
 func subjectsToRefold(
 	from pebble.Reader, rulesVersion version.Rules, after *Key, limit int,
 ) (subjects []Key, next *Key, err error) {

@@ -165,10 +165,7 @@ func (tenant testTenant) load(t fataler, documents string) {
 	}
 }
 
-const (
-	peopleDrawn = 8 // per property check
-	idsDrawn    = 2 // per person
-)
+const peopleDrawn = 8 // per property check
 
 // histories holds the random histories of several people. The first half of the people have no
 // linked ids.
