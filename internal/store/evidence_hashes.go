@@ -71,7 +71,7 @@ func (txn *entryTxn) erasedAt(subject Key, s *pendingSubject) func(*event.Event)
 	}
 }
 
-// firstErased returns the earliest time of an erased copy of ev, using timeOf to look up hashes.
+// firstErased returns the earliest time of an erased copy of event, using timeOf to look up hashes.
 // It tries both hashForm and hashEvidence, which early releases used. The old hashes can't be
 // migrated, because their events are gone.
 func (p Pseudonymizer) firstErased(

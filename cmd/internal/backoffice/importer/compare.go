@@ -162,16 +162,13 @@ func (c *comparison) ask(ctx context.Context) error {
 	if err != nil && !errors.Is(err, client.ErrInvalid) {
 		return err
 	}
-
-	// An old server compares only some checks, and may not report who had opted out.
-	compared := reply.GetComparison()
-	if compared != nil && !compared.GetAllChecksCompared() {
+	if compared := reply.GetComparison(); compared != nil && !compared.GetAllChecksCompared() {
 		return people.ErrOldServer
 	}
-	c.incomplete = c.incomplete || compared == nil
+	c.incomplete = c.incomplete || reply.GetComparison() == nil
 
 	c.batches++
-	for i, subject := range compared.GetSubjects() {
+	for i, subject := range reply.GetComparison().GetSubjects() {
 		// The server can't return linked ids in plain text, so count them under a placeholder. An
 		// id that changes in several batches counts in each of them.
 		person := cmp.Or(c.personOf[subject.GetSubject()], fmt.Sprint("linked ", c.batches, i))
