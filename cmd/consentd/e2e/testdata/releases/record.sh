@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# record.sh [PROGRAMS [COMMIT...]] records the data of released_data_test.go with each release.
+# record.sh [PROGRAMS [COMMIT...]] records the data that the tests of upgrades open.
 # PROGRAMS is a directory with consentd-COMMIT of each release (default: build them from git).
-# The script needs jq, GNU tar, and the ports from 21001 to 21203 of 127.0.0.1.
+# PARTS selects among data, stories and crowd (default: all three).
+# The script needs jq, xz, GNU tar, and the ports from 21001 to 21203 of 127.0.0.1.
 #
 # COMMIT/data.tar.gz has:
 #
@@ -18,6 +19,18 @@
 #
 #   callers.yaml, NAME.token         a callers file, and the token of each caller
 #   list.csv, consentd-answers.yaml  a mailing list, and the answers about its unrecognized values
+#
+# For dedfb0e and 2dcdb85, COMMIT/stories.tar.gz has the histories that today's rules read
+# differently, under the policy stories.yaml:
+#
+#   killed/n1      a replica after kill -9, whose last opt-out is only in the log
+#   stopped/n1     the same replica after a restart and a graceful shutdown
+#   backup         a backup of that replica
+#   pseudonym.key  the key of all these
+#
+# dedfb0e/crowd.tar.xz has three/n1..n3 and their key again, with a consent for each id from
+# person-0 to person-9999, and with the tenant whose policy the chaos tests change. Its migration
+# is slow enough for a fault to interrupt it.
 set -euo pipefail
 shopt -s inherit_errexit
 export LC_ALL=C
@@ -175,7 +188,11 @@ write_beginning() {
 	grant withdraws-later --at 2025-01-10
 	grant erased-later --at 2025-01-10
 	record set objects-later relationship=customer --at 2025-01-10
+	take_snapshots
+}
 
+take_snapshots() {
+	local n
 	for n in "${!pids[@]}"; do
 		catch_up "$n"
 		ask "$n" cluster snapshot >/dev/null
@@ -208,9 +225,11 @@ record_one() {
 	stop KILL 1
 }
 
+# record_three [COMMAND] runs COMMAND after the beginning of the log.
 record_three() {
 	start three 1 2 3
 	write_beginning
+	"$@"
 	write_people b
 	flush three 2
 	grant between-restarts
@@ -219,6 +238,153 @@ record_three() {
 
 	for n in 1 2 3; do catch_up "$n"; done
 	stop KILL 1 2 3
+}
+
+write_crowd() {
+	{
+		echo id,at,method,source,proof
+		seq -f 'person-%g,2025-02-01T10:00:00Z,paper,fair,cards' 0 9999
+	} >list.csv
+	must import list.csv --format csv --permission newsletter/email --notice-version 1 \
+		--map subject=id --map method=method --map source=source --map proof=proof --map granted_at=at
+
+	echo 'purposes: {newsletter: {channels: {email: {bases: [consent], double_opt_in: true}}}}' \
+		>changing.yaml
+	must policy apply changing.yaml --tenant changing
+	must record grant holder newsletter/email --tenant changing --notice-version 1 \
+		--method web_form --source chaos --proof holder
+	take_snapshots
+}
+
+record_crowd() {
+	if since 2dcdb85; then return; fi
+	rm -rf three
+	record_three write_crowd
+
+	# Unlike gzip, xz finds the data that the three replicas share.
+	pack three pseudonym.key | xz -9 >"$here/$release/crowd.tar.xz"
+}
+
+# tell ARGUMENT... is like must, but uses the CLI of 0.12.0. The first CLIs lack some arguments.
+tell() { running=ac8d4abd must "$@"; }
+
+agree() {
+	tell record grant "$@" --notice-version 1 --method web_form --source shop \
+		--proof "${proof:-forms/1}"
+}
+
+buy() {
+	tell record set "$1" relationship=customer address_from_sale=true opt_out_notice_given=true
+}
+
+# decides DECISION ID PERMISSION fails unless the running release decides so.
+decides() {
+	running=ac8d4abd ask 1 check "${@:2}" --similar-goods --fully-consistent -o json >output || true
+	[[ $(jq -r '.decisions[0].decision' output) == "$1" ]] || die "want $*: $(cat output)"
+}
+
+# write_changed_answers writes the histories of TestAnswersAfterAnUpgrade. The children are so
+# young that they stay children for the life of this data.
+write_changed_answers() {
+	local id
+	for id in consented withdrawn new-form same-form; do agree "$id" games; done
+	for id in withdrawn new-form same-form; do tell record withdraw "$id" games; done
+	proof=forms/2 agree new-form games
+	agree same-form games
+	decides DENY withdrawn games
+	for id in consented new-form same-form; do decides ALLOW "$id" games; done
+
+	buy customer
+	decides ALLOW customer newsletter/email
+
+	buy paused
+	agree paused newsletter/email valid_from=2199-01-01
+	decides "$(since 2dcdb85 && echo ALLOW || echo DENY)" paused newsletter/email
+
+	buy ended
+	agree ended advice expires_at=2026-02-01 --at 2026-01-01
+	decides ALLOW ended advice
+
+	tell record erase erased-customer
+	buy erased-customer
+	decides ALLOW erased-customer advice
+
+	tell record erase erased-contract
+	tell record set erased-contract contract_active=true
+	decides ALLOW erased-contract orders
+
+	tell record set ward birth_date=1948-05-04 guardian_authorised=false
+	agree ward games
+	decides ALLOW ward games
+
+	tell record set child birth_date=2024-05-04 guardian_authorised=true
+	agree child games
+	tell record set child guardian_authorised=true
+	decides ALLOW child games
+
+	# The guardian authorizes only the first of Leon's two consents.
+	tell record set leon birth_date=2024-05-04 country=DE --at 2026-01-01
+	agree leon games --at 2026-01-02
+	tell record set leon guardian_authorised=true --at 2026-01-03
+	agree leon ads --at 2026-05-01
+	since 2dcdb85 || decides ALLOW leon ads
+
+	since 2dcdb85 || return 0
+	tell record set linked contract_active=true
+	tell record link linked old.linked
+	tell record erase old.linked
+	decides DENY linked orders
+}
+
+# write_restored_events leaves two events with the same revision and position.
+write_restored_events() {
+	agree restored games --at 2026-01-02
+	tell record withdraw restored --all --at 2026-01-03T10:00:00Z
+	must cluster backup restored.backup
+	must cluster restore restored.backup --replace
+}
+
+# write_unnumbered_import imports Anna's opt-out. These releases give an import no number.
+write_unnumbered_import() {
+	agree anna@example.com games --at 2026-01-02
+	agree berta@example.com games --at 2026-01-02
+	jq -cn '{subject: "anna@example.com", kind: "EVENT_KIND_WITHDRAWN",
+		occurred_at: "2026-01-10T09:00:00Z", scope: {permissions: ["games"]}}' >list.ndjson
+	tell import list.ndjson --format ndjson
+}
+
+# write_changed_ids writes ids that a spreadsheet has formatted as floats.
+write_changed_ids() {
+	buy 14.0
+	buy 15.0
+	tell record object 15.0 advice
+	agree 16.0 ads
+	agree 17.0 ads
+	tell record withdraw 17 ads
+	decides ALLOW 17.0 ads
+}
+
+record_stories() {
+	if since d1179e6f; then return; fi
+	start stopped 1
+	must policy apply "$here/stories.yaml"
+	write_restored_events
+	write_changed_answers
+	write_unnumbered_import
+	write_changed_ids
+
+	flush stopped 1
+	tell record withdraw leon newsletter/email
+	stop KILL 1
+	rm -f stopped/n1/ballast
+	cp -R stopped killed
+
+	start stopped 1
+	catch_up 1
+	rm -f backup
+	must cluster backup backup
+	stop TERM 1
+	archive stories.tar.gz killed stopped backup pseudonym.key
 }
 
 add_caller() {
@@ -251,11 +417,11 @@ record_files() {
 	archive files.tar.gz -C files .
 }
 
-# archive NAME ARGUMENT... packs files for the release, without their owners and times.
-archive() {
-	tar -c --sort=name --owner=0 --group=0 --numeric-owner --mtime=@0 --exclude=ballast "${@:2}" |
-		gzip -9n >"$here/$release/$1"
-}
+# pack ARGUMENT... prints an archive of files, without their owners and times.
+pack() { tar -c --sort=name --owner=0 --group=0 --numeric-owner --mtime=@0 --exclude=ballast "$@"; }
+
+# archive NAME ARGUMENT... packs files for the release.
+archive() { pack "${@:2}" | gzip -9n >"$here/$release/$1"; }
 
 # describe prints the answers and events of all ids, like describePeople in the test.
 describe() {
@@ -300,6 +466,21 @@ expect_backup() {
 	stop KILL 1
 }
 
+record_data() {
+	reference=216d0fa3
+	if since 216d0fa3; then reference=$release; fi
+
+	record_one
+	record_three
+	archive data.tar.gz one three backup pseudonym.key
+	if since ac8d4abd; then record_files; fi
+
+	running=$reference
+	expect_replicas one 1
+	expect_replicas three 1 2 3
+	expect_backup
+}
+
 if (($# == 0)); then
 	for release in "${releases[@]}"; do build "$release"; done
 fi
@@ -311,17 +492,9 @@ for release in "${@:2}"; do
 	cp "$here/policy.yaml" .
 
 	running=$release
-	reference=216d0fa3
-	if since 216d0fa3; then reference=$release; fi
-
 	must keys new pseudonym.key
-	record_one
-	record_three
-	archive data.tar.gz one three backup pseudonym.key
-	if since ac8d4abd; then record_files; fi
-
-	running=$reference
-	expect_replicas one 1
-	expect_replicas three 1 2 3
-	expect_backup
+	for part in ${PARTS:-data stories crowd}; do
+		running=$release
+		"record_$part"
+	done
 done
