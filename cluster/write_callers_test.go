@@ -87,7 +87,8 @@ func TestCallerOfPolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, nil)
 		for _, id := range c.ids {
-			_, _, err := c.node(id).PutPolicy(backend.WithCaller(t.Context(), "dpo"), backend.PolicyPut{
+			ctx := backend.WithCaller(t.Context(), "dpo")
+			_, _, err := c.node(id).PutPolicy(ctx, backend.PolicyPut{
 				Tenant: "shop", RequestID: newRequestID(t),
 				Document: []byte("purposes: {" + id + ": {bases: [consent]}}\n"), Note: []byte("dpo"),
 			})
@@ -107,7 +108,7 @@ func TestCallerOfPolicy(t *testing.T) {
 func TestCallersInMixedVersionCluster(t *testing.T) {
 	testlong.SkipUnlessFull(t)
 	t.Parallel()
-	program, err := released.Build(t.Context(), released.Last, t.TempDir())
+	program, err := released.Build(t.Context(), t.TempDir())
 	if errors.Is(err, released.ErrNoHistory) {
 		t.Skip(err)
 	}

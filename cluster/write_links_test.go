@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,9 +12,7 @@ import (
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
-	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testwait"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc"
 )
 
@@ -24,35 +21,6 @@ func linkOf(tb testing.TB, subject string, others ...string) backend.Write {
 	w := grant(tb, subject)
 	w.Events[0].Event, w.Events[0].Linked = event.Event{Kind: event.Linked}, others
 	return w
-}
-
-// release010Conn makes a near cache identify itself as release 0.1.0, which predates rule
-// versions.
-type release010Conn struct{ grpc.ClientConnInterface }
-
-func (c release010Conn) Invoke(
-	ctx context.Context, method string, args, reply any, opts ...grpc.CallOption,
-) error {
-	if fill, isFill := args.(*consentv1.FillRequest); isFill {
-		fill.Rules = uint32(version.FirstRules)
-	}
-	return c.ClientConnInterface.Invoke(ctx, method, args, reply, opts...)
-}
-
-func (c release010Conn) NewStream(
-	ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption,
-) (grpc.ClientStream, error) {
-	stream, err := c.ClientConnInterface.NewStream(ctx, desc, method, opts...)
-	return release010Stream{stream}, err
-}
-
-type release010Stream struct{ grpc.ClientStream }
-
-func (s release010Stream) SendMsg(m any) error {
-	if watch, isWatch := m.(*consentv1.WatchRequest); isWatch && watch.GetStart() != nil {
-		watch.GetStart().Rules = uint32(version.FirstRules)
-	}
-	return s.ClientStream.SendMsg(m)
 }
 
 // TestLinkedEverywhere loads the consents for a person's ids into near caches, then links the ids.
@@ -101,7 +69,6 @@ func TestLinkedEverywhere(t *testing.T) {
 			}
 			t.Cleanup(api.stop)
 			addCache("a near cache of "+id, api.conn)
-			addCache("a near cache of release 0.1.0 and "+id, release010Conn{api.conn})
 		}
 		ids := []string{"anna@example.org", "customer 7", "app 3"}
 		check := func(when string, at consent.Revision, want bool) {

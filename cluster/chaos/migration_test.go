@@ -4,44 +4,44 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/internal/store"
 	"github.com/consentd/consentd/internal/test/released"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 )
 
-// TestMigration kills three replicas running a release older than the latest, and restarts them
-// with the current version. The workload runs throughout, and faults are injected during the
-// migration. The test runs CHAOSRUNS/10 times.
+// migratedRelease recorded the data that TestMigration upgrades.
+const migratedRelease = "0.1.0"
+
+// TestMigration starts the current version on the recorded data of three replicas, which were
+// killed with different prefixes of the log in their ledgers. The workload runs throughout, and
+// faults are injected during the migration. The test runs CHAOSRUNS/10 times.
 func TestMigration(t *testing.T) {
 	testlong.SkipUnlessFull(t)
-	versions := slices.Sorted(maps.Keys(outdatedReleases))
 	report := NewReport(t, "migrations")
+	if _, err := binary(); err != nil { // the build takes longer than a run
+		t.Fatal(err)
+	}
 
 	for seed := range Seeds(t, max(1, Runs(t, 1)/10)) {
-		version := versions[seed%uint64(len(versions))]
-		t.Run(fmt.Sprintf("seed %d from %s", seed, version), func(t *testing.T) {
-			program := olderProgram(t, outdatedReleases[version])
-			if program == "" {
-				t.Skip(released.ErrNoHistory)
-			}
+		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 7))
 			plan := newMigrationPlan(rng)
 			result := report.Begin(t, seed, plan)
-			report.logf(t, "seed %d: from %s", seed, version)
 
-			m := &migration{run: newRunOf(t, seed, 3, 0, program, program, program), rng: rng}
+			m := newMigration(t, seed, rng)
 			result.Ops = m.upgradeUnderLoad(plan)
-			if err := errors.Join(m.checkPause(result.Ops), m.checkCrowd()); err != nil {
+			if err := errors.Join(m.checkPause(result.Ops), m.checkOldData()); err != nil {
 				t.Error(err)
 			}
 			if err := m.checkHistory(result.Ops); err != nil {
@@ -52,37 +52,53 @@ func TestMigration(t *testing.T) {
 	}
 }
 
-// outdatedReleases maps the version of each release with outdated rules to its build function.
-var outdatedReleases = map[string]func() (string, error){
-	"0.1.0":     release010,
-	"0.2.0":     releaseBuilder("0.2.0"),
-	"0.3.0":     releaseBuilder("0.3.0"),
-	"0.4.0-pre": releaseBuilder("0.4.0-pre"),
-	"0.4.0":     releaseBuilder("0.4.0"),
-	"0.5.0":     releaseBuilder("0.5.0"),
-}
-
-// migration is a chaos run that starts on an outdated release.
+// migration is a chaos run that starts on the data of an outdated release.
 type migration struct {
 	*run
 	rng      *rand.Rand
 	oldEpoch uint64
 }
 
-// upgradeUnderLoad upgrades the cluster and returns all writes, plus the checks made after the
-// upgrade. The old release's responses aren't under test.
+// newMigration prepares three replicas on the recorded data, without starting them.
+func newMigration(t *testing.T, seed uint64, rng *rand.Rand) *migration {
+	t.Helper()
+	dir := released.Unpack(t, migratedRelease, "crowd.tar.xz")
+	p := prepareVoters(t, dir, 3, "--pseudonym-key-file", filepath.Join(dir, "pseudonym.key"))
+	for _, o := range p.replicas {
+		err := os.Rename(filepath.Join(dir, "three", o.id), filepath.Join(o.dir, "data"))
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	oldEpoch := epochOnDisk(t, filepath.Join(p.replicas[0].dir, "data", "ledger"))
+	return &migration{run: prepareRun(seed, p, true), rng: rng, oldEpoch: oldEpoch}
+}
+
+// epochOnDisk returns the epoch of a ledger. It opens a copy, because opening modifies a ledger.
+func epochOnDisk(t *testing.T, ledger string) uint64 {
+	t.Helper()
+	copied := t.TempDir()
+	if err := os.CopyFS(copied, os.DirFS(ledger)); err != nil {
+		t.Fatal(err)
+	}
+
+	s, err := store.Open(store.Options{Dir: copied, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	epoch := s.Head().Revision.Epoch
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return epoch
+}
+
+// upgradeUnderLoad starts the replicas, injects the faults, and returns the recorded operations.
 func (m *migration) upgradeUnderLoad(plan Plan) []Op {
 	m.t.Helper()
-	m.writeCrowd()
-
-	var upgraded time.Duration
-	ops := m.underLoad(func() {
-		m.crashWithDifferentPrefixes()
-		m.oldEpoch = m.load.Recorder.Newest().Epoch
-		upgraded = m.load.Recorder.Now()
-
+	return m.underLoad(func() {
 		for _, o := range m.replicas {
-			o.program = ""
 			o.start()
 		}
 		m.playInTurn(plan)
@@ -94,34 +110,6 @@ func (m *migration) upgradeUnderLoad(plan Plan) []Op {
 		m.endFaults()
 		m.waitCalls("calls after the migration")
 	})
-
-	return slices.DeleteFunc(slices.Clone(ops), func(o Op) bool {
-		return o.Kind == Check && o.Call < upgraded
-	})
-}
-
-// crashWithDifferentPrefixes kills all replicas. Each replica is first stopped gracefully at a
-// different time, which syncs its ledger. The last replica isn't restarted, so its log is also
-// shorter.
-func (m *migration) crashWithDifferentPrefixes() {
-	m.t.Helper()
-	for turn, i := range m.rng.Perm(len(m.replicas)) {
-		o := m.replicas[i]
-		o.signal(syscall.SIGTERM)
-		o.reap()
-		if turn < len(m.replicas)-1 {
-			o.start()
-			o.waitReady()
-		}
-
-		wanted := m.load.Recorder.Newest().Index + 50
-		testwait.For(m.t, "writes on the old release", func() bool {
-			return m.load.Recorder.Newest().Index > wanted
-		})
-	}
-	for _, o := range m.replicas {
-		o.kill()
-	}
 }
 
 // playInTurn injects the faults sequentially. A fault that waits for a trigger delays the remaining
@@ -155,62 +143,64 @@ func (m *migration) checkPause(ops []Op) error {
 	return v.err()
 }
 
-// The crowd is a set of subjects with one consent each that the workload never touches. It makes
-// the migration and state transfer last long enough for a fault to interrupt them.
-const (
-	crowdSize  = 10_000
-	crowdBatch = 500
-)
+// crowdSize is the number of recorded subjects with one consent each. They make the migration and
+// the state transfer last long enough for a fault to interrupt them.
+const crowdSize = 10_000
 
-func crowdSubject(number int) string { return fmt.Sprintf("person-%d", number) }
-
-func (m *migration) writeCrowd() {
+// checkOldData verifies the decisions for the recorded histories and for a sample of the crowd. It
+// also takes a backup, so that checkBackups detects a missing event for any subject.
+func (m *migration) checkOldData() error {
 	m.t.Helper()
-	for first := 0; first < crowdSize; first += crowdBatch {
-		request := &consentv1.WriteEventsRequest{RequestId: uuid.Must(uuid.NewV7()).String()}
-		for i := range crowdBatch {
-			grant := Write{Kind: Grant, Subject: crowdSubject(first + i), Reference: "crowd"}
-			request.Events = append(request.Events, eventOf(grant))
-		}
-
-		testwait.For(m.t, "the bulk write to succeed", func() bool {
-			ctx, cancel := context.WithTimeout(m.t.Context(), 10*time.Second)
-			defer cancel()
-			_, err := m.replicas[0].records.WriteEvents(ctx, request)
-			return err == nil
-		})
+	isAllowed, events := readRecordedHistories(m.t)
+	for range 100 {
+		isAllowed[fmt.Sprintf("person-%d", m.rng.IntN(crowdSize))] = true
 	}
-}
 
-// checkCrowd verifies the consents of a sample of the preloaded subjects. It also takes a backup,
-// so that checkBackups detects a missing event for any subject.
-func (m *migration) checkCrowd() error {
-	m.t.Helper()
 	testwait.For(m.t, "a backup", func() bool {
 		backup, err := m.backUp(m.rng)
 		if err != nil {
 			return false
 		}
-		backup.events -= crowdSize
+		backup.events -= crowdSize + events
 		m.backups = append(m.backups, backup)
 		return true
 	})
 
-	v := &violations{checker: "crowd"}
-	for i := range 100 {
+	v := &violations{checker: "old data"}
+	for i, subject := range slices.Sorted(maps.Keys(isAllowed)) {
 		o := m.replicas[i%len(m.replicas)]
-		subject := crowdSubject(m.rng.IntN(crowdSize))
 		testwait.For(m.t, "a successful check of "+subject, func() bool {
 			ctx, cancel := context.WithTimeout(m.t.Context(), 2*time.Second)
 			defer cancel()
 			reply, err := o.Check(ctx, Question{Subject: subject})
-			if err == nil && !reply.Allowed {
-				v.fault("%s has lost the consent of %s", o.id, subject)
+			if err == nil && reply.Allowed != isAllowed[subject] {
+				v.fault("%s answers allowed = %t for %s", o.id, reply.Allowed, subject)
 			}
 			return err == nil
 		})
 	}
 	return v.err()
+}
+
+// readRecordedHistories returns the expected decision for each recorded subject outside the crowd,
+// and the number of their events.
+func readRecordedHistories(t *testing.T) (isAllowed map[string]bool, events int) {
+	t.Helper()
+	text, err := os.ReadFile(released.File(t, migratedRelease, "three.txt"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	isAllowed = map[string]bool{}
+	for line := range strings.Lines(string(text)) {
+		switch fields := strings.Fields(line); {
+		case fields[1] == "event":
+			events++
+		case fields[2] == "newsletter/email":
+			isAllowed[fields[0]] = fields[3] == "ALLOW"
+		}
+	}
+	return isAllowed, events
 }
 
 // Fault names for keepDown and killMigrating.

@@ -49,9 +49,8 @@ func TestProcesses(t *testing.T) {
 // run is a cluster of processes under load.
 type run struct {
 	*realCluster
-	oldest         *replica               // always runs the last release; may be nil
-	sidecarRelease func() (string, error) // builds the older release for sidecars
-	maySettle      bool                   // mixed versions; see CheckSettling
+	oldest    *replica // always runs the last release; may be nil
+	maySettle bool     // mixed versions; see CheckSettling
 
 	sidecars []*sidecar
 	load     *Load
@@ -95,7 +94,7 @@ func newRun(t *testing.T, seed uint64, plan Plan) *run {
 	var older []string
 	if slices.ContainsFunc(plan, needsLastRelease) {
 		// Running the last release on more voters makes an old-version leader more likely.
-		if program := olderProgram(t, lastRelease); program != "" {
+		if program := olderProgram(t); program != "" {
 			older = slices.Repeat([]string{program}, 1+rng.IntN(voters-1))
 		}
 	}
@@ -104,10 +103,6 @@ func newRun(t *testing.T, seed uint64, plan Plan) *run {
 		r.oldest = r.replicas[voters-1]
 	}
 
-	r.sidecarRelease = release010
-	if rng.IntN(2) == 0 {
-		r.sidecarRelease = lastRelease
-	}
 	r.addSidecars()
 	return r
 }
@@ -115,11 +110,22 @@ func newRun(t *testing.T, seed uint64, plan Plan) *run {
 // newRunOf starts a chaos run in which the last voters use the binaries in older.
 func newRunOf(t *testing.T, seed uint64, voters, learners int, older ...string) *run {
 	t.Helper()
-	r := &run{realCluster: newProcesses(t, voters, learners, older), effects: map[string]int{}}
-	r.maySettle = len(older) > 0
-	r.unexpected.epochMayChange.Store(r.maySettle)
-
+	r := prepareRun(seed, newProcesses(t, voters, learners, older), len(older) > 0)
 	r.replicas[0].preparePolicy()
+	for _, o := range r.replicas {
+		testwait.For(t, "the policy on "+o.id, func() bool { // wait for replication
+			_, err := o.recordedEvents(r.subjects[1:2])
+			return err == nil
+		})
+	}
+	return r
+}
+
+// prepareRun prepares the workload for a cluster, which needn't be running yet.
+func prepareRun(seed uint64, p *realCluster, maySettle bool) *run {
+	r := &run{realCluster: p, maySettle: maySettle, effects: map[string]int{}}
+	r.unexpected.epochMayChange.Store(maySettle)
+
 	r.subjects = []string{PolicySubject}
 	for i := range chaosSubjects {
 		r.subjects = append(r.subjects, fmt.Sprintf("subject-%d", i))
@@ -127,10 +133,6 @@ func newRunOf(t *testing.T, seed uint64, voters, learners int, older ...string) 
 	replicas := map[string]Replica{}
 	for _, o := range r.replicas {
 		replicas[o.id] = o
-		testwait.For(t, "the policy on "+o.id, func() bool { // wait for replication
-			_, err := o.recordedEvents(r.subjects[1:2])
-			return err == nil
-		})
 	}
 	r.load = &Load{
 		Replicas: replicas, Subjects: r.subjects, Writers: 6, Checkers: 6,

@@ -15,12 +15,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sendSignals sends SIGHUP and SIGPIPE to all current-version processes, which must keep running.
-// Release 0.1.0 doesn't survive these signals.
+// sendSignals sends SIGHUP and SIGPIPE to all processes, which must keep running.
 func (r *run) sendSignals(*rand.Rand) func() {
-	all := r.current()
+	all := r.running()
 	for _, s := range r.sidecars {
-		if s.program == "" && s.process != nil && !s.stopped {
+		if s.process != nil && !s.stopped {
 			all = append(all, s.replica)
 		}
 	}

@@ -128,8 +128,8 @@ func stretch(p Plan) Plan {
 func (r *run) countEffect() { r.effects[r.step]++ }
 
 // takeRisk reports whether a voter fault of the given kind ("move" or "loss") may start. A
-// mixed-version run allows only one kind, because a 0.4.0 voter in a three-voter cluster waits for
-// both peers after an address change.
+// mixed-version run allows only one kind, because forgetVersions deletes the file that also has the
+// new addresses of moved members.
 func (r *run) takeRisk(kind string) bool {
 	r.risk = cmp.Or(r.risk, kind)
 	return r.risk == kind || r.oldest == nil

@@ -82,41 +82,40 @@ func (r *run) changeVersion(d *rand.Rand) func() {
 	target := running[d.IntN(len(running))]
 	target.signal(syscall.SIGTERM)
 	target.reap()
-	if !target.switchProgram(lastRelease) {
-		return func() { r.restart([]*replica{target}) }
+	if target.switchProgram() {
+		r.countEffect()
 	}
-	r.countEffect()
 	return func() { r.restart([]*replica{target}) }
 }
 
-// changeSidecarVersion restarts a sidecar, switching it between the old and current versions.
+// changeSidecarVersion restarts a sidecar, switching it between the last release and the current
+// version.
 func (r *run) changeSidecarVersion(d *rand.Rand) func() {
 	s := r.anySidecar(d)
 	if s.process == nil {
 		return nil
 	}
 	end := r.restartSidecar(s)
-	s.switchProgram(r.sidecarRelease)
+	s.switchProgram()
 	return end
 }
 
-// switchProgram toggles between the given release and the current version for the next start. It
+// switchProgram toggles between the last release and the current version for the next start. It
 // returns false if the release is unavailable.
-func (r *replica) switchProgram(release func() (string, error)) bool {
+func (r *replica) switchProgram() bool {
 	r.t.Helper()
 	if r.program != "" {
 		r.program = ""
 		return true
 	}
-	r.program = olderProgram(r.t, release)
+	r.program = olderProgram(r.t)
 	return r.program != ""
 }
 
-// olderProgram returns the path of a release's binary, or "" if the clone lacks the release's
-// commit.
-func olderProgram(t *testing.T, release func() (string, error)) string {
+// olderProgram returns the path of the last release's binary, or "" if the clone lacks its commit.
+func olderProgram(t *testing.T) string {
 	t.Helper()
-	program, err := release()
+	program, err := lastRelease()
 	if errors.Is(err, released.ErrNoHistory) {
 		t.Logf("testing only the current version: %v", err)
 		return ""

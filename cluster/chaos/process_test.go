@@ -26,7 +26,6 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testrace"
-	"github.com/consentd/consentd/internal/test/testrelease"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -68,18 +67,13 @@ var binary = sync.OnceValues(func() (string, error) {
 	return path, err
 })
 
-// release010 and lastRelease each build a release once. The Git clone must contain the release's
-// commit.
-var release010, lastRelease = releaseBuilder("0.1.0"), releaseBuilder(testrelease.Last.Version)
-
-func releaseBuilder(version string) func() (program string, err error) {
-	return sync.OnceValues(func() (string, error) {
-		if !testlong.Full() {
-			return "", fmt.Errorf("%w, and with LONG=1", released.ErrNoHistory)
-		}
-		return released.Build(context.Background(), testrelease.Commit(version), buildDir)
-	})
-}
+// lastRelease builds the last release once. The Git clone must contain its commit.
+var lastRelease = sync.OnceValues(func() (string, error) {
+	if !testlong.Full() {
+		return "", fmt.Errorf("%w, and with LONG=1", released.ErrNoHistory)
+	}
+	return released.Build(context.Background(), buildDir)
+})
 
 // replica manages one cluster process, which may or may not be running.
 type replica struct {
@@ -177,8 +171,7 @@ func (r *replica) start() {
 		r.t.Fatal(err)
 	}
 	r.process = localserver.NewConsentd(r.dir, r.id, cmp.Or(r.program, path), r.args...)
-	// Keep the Raft log short so that a replica needs a snapshot after any downtime. The first
-	// release ignores this setting.
+	// Keep the Raft log short so that a replica needs a snapshot after any downtime.
 	r.process.Env = []string{"CONSENTD_RAFT_LOG_RETENTION=1KiB"}
 	r.process.Output, r.output, r.logsElsewhere = r.output, nil, r.output != nil
 	if err := r.process.Start(); err != nil {
@@ -283,37 +276,44 @@ const chaosPolicy = "purposes: {newsletter: {channels: {email: {bases: [consent]
 // binaries in older.
 func newProcesses(t *testing.T, voters, learners int, older []string) *realCluster {
 	t.Helper()
-	p := &realCluster{
-		t: t, dir: t.TempDir(), links: NewLinks(), unexpected: &unexpectedErrors{},
-		bound: time.Second,
-	}
-	key, policy := filepath.Join(p.dir, "key"), filepath.Join(p.dir, "policy.yaml")
+	dir := t.TempDir()
+	key, policy := filepath.Join(dir, "key"), filepath.Join(dir, "policy.yaml")
 	runBinary(t, "keys", "new", key)
 	if err := os.WriteFile(policy, []byte(chaosPolicy), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	p.common = []string{
-		"--pseudonym-key-file", key, "--policy", policy, "--max-staleness", p.bound.String(),
-	}
-	for i := range voters {
-		p.replicas = append(
-			p.replicas, newReplica(t, p.links, p.unexpected, fmt.Sprintf("n%d", i+1), p.dir),
-		)
-	}
-	founders := p.addresses()
+
+	p := prepareVoters(t, dir, voters, "--pseudonym-key-file", key, "--policy", policy)
 	for i, program := range older {
 		p.replicas[voters-1-i].program = program
 	}
 	for _, r := range p.replicas {
-		r.args = append(
-			append(r.args, p.common...), "--bootstrap-expect", fmt.Sprint(voters), "--join",
-			founders,
-		)
 		r.start()
 	}
 	p.waitReady()
+
 	for i := range learners {
 		p.add(fmt.Sprintf("l%d", i+1), "--learner")
+	}
+	return p
+}
+
+// prepareVoters prepares the voters of a cluster in dir, without starting them. Every replica of
+// the cluster gets the flags.
+func prepareVoters(t *testing.T, dir string, voters int, flags ...string) *realCluster {
+	t.Helper()
+	p := &realCluster{
+		t: t, dir: dir, links: NewLinks(), unexpected: &unexpectedErrors{}, bound: time.Second,
+	}
+	p.common = append([]string{"--max-staleness", p.bound.String()}, flags...)
+	for i := range voters {
+		id := fmt.Sprintf("n%d", i+1)
+		p.replicas = append(p.replicas, newReplica(t, p.links, p.unexpected, id, dir))
+	}
+
+	founding := []string{"--bootstrap-expect", fmt.Sprint(voters), "--join", p.addresses()}
+	for _, r := range p.replicas {
+		r.args = slices.Concat(r.args, p.common, founding)
 	}
 	return p
 }

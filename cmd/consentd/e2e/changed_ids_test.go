@@ -12,6 +12,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/released"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -206,35 +207,25 @@ func TestRetryWithChangedID(t *testing.T) {
 	all.want(t, "16.0", "ads", false)
 }
 
-// TestChangedIDsOfRelease040 upgrades data that release 0.4.0 recorded under float-formatted ids.
-// It also queries a 0.4.0 sidecar, which reads only one form of each id.
-func TestChangedIDsOfRelease040(t *testing.T) {
-	testlong.SkipUnlessFull(t)
+// TestChangedIDsOfOldData upgrades data that release 0.2.0 recorded under float-formatted ids only.
+// write_changed_ids in testdata/releases/record.sh shows the events.
+func TestChangedIDsOfOldData(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
-	data, policy := filepath.Join(t.TempDir(), "data"), clitest.WriteFile(t, "p.yaml", changedIDsPolicy)
+	dir := released.Unpack(t, "0.2.0", "stories.tar.gz")
+	key := filepath.Join(dir, "pseudonym.key")
+	replica := launchRecorded(t, filepath.Join(dir, "stopped"), key, 1).Members[0]
+	replica.WaitReady(t)
 
-	old := clitest.Release("0.4.0").Replica(t, data, "--policy", policy)
-	clitest.Must(t, old.Addr, "record", "object", "15.0", "reco")
-	grantAds(t, old.Addr, "16.0")
-	grantAds(t, old.Addr, "17.0")
-	clitest.Must(t, old.Addr, "record", "withdraw", "17", "ads")
-	old.Stop(t)
-
-	addr := clitest.Plain.Replica(t, data, "--policy", policy).Addr
-	all := newAskers(t, addr)
-	all.want(t, "15.0", "reco", false)
-	all.want(t, "15.0\n", "reco", false)
+	all := newAskers(t, replica.Addr)
+	all.want(t, "14.0", "advice", true)
+	all.want(t, "15.0", "advice", false)
+	all.want(t, "15.0\n", "advice", false)
 	all.want(t, "16.0", "ads", true)
-	grantAds(t, addr, "17.0") // A nightly job replays the consent.
+
+	// A nightly job replays a consent that was withdrawn under the id 17.
+	clitest.Must(t, replica.Addr, "record", "grant", "17.0", "ads", "--notice-version", "1",
+		"--method", "web_form", "--source", "shop", "--proof", "forms/1")
 	all.want(t, "17.0", "ads", false)
 	all.want(t, "17", "ads", false)
-
-	sidecar := clitest.Release("0.4.0").Sidecar(t, addr).Addr
-	grantAds(t, addr, "18.0")
-	clitest.Must(t, sidecar, "check", "18.0", "ads", "--fully-consistent")
-	clitest.Must(t, addr, "record", "withdraw", "18.0", "ads")
-	got := clitest.Ask(t, sidecar, "check", "18.0", "ads", "--fully-consistent")
-	if got.Code != cli.ExitDenied {
-		t.Errorf("check on the 0.4.0 sidecar after a withdrawal = %+v, want ExitDenied", got)
-	}
 }

@@ -15,15 +15,19 @@ import (
 	"github.com/consentd/consentd/internal/test/testnet"
 )
 
+// sourceTree is the absolute path of the repository's files: the checkout, or the last release.
+type sourceTree string
+
 // pageBlocks returns the command blocks in a documentation page that contain word.
-func pageBlocks(t *testing.T, page, word string) (blocks []string) {
+func pageBlocks(t *testing.T, page, word string) []string {
 	t.Helper()
-	text, err := os.ReadFile("../../../" + page)
-	if err != nil {
-		t.Fatal(err)
-	}
+	return sourceTree(checkout(t)).pageBlocks(t, page, word)
+}
+
+func (s sourceTree) pageBlocks(t *testing.T, page, word string) (blocks []string) {
+	t.Helper()
 	block := regexp.MustCompile("(?m)(?:^    .*\n)+|^```bash\n(?s:.*?\n)```\n")
-	for _, found := range block.FindAllString(string(text), -1) {
+	for _, found := range block.FindAllString(s.read(t, page), -1) {
 		if strings.Contains(found, word) {
 			blocks = append(blocks, regexp.MustCompile("(?m)^(?:    |```.*\n)").ReplaceAllString(found, ""))
 		}
@@ -47,7 +51,12 @@ func checkout(t *testing.T) string {
 // readCheckout returns the contents of a file, given its path relative to the repository root.
 func readCheckout(t *testing.T, path string) string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(checkout(t), path))
+	return sourceTree(checkout(t)).read(t, path)
+}
+
+func (s sourceTree) read(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join(string(s), path))
 	if err != nil {
 		t.Fatal(err)
 	}

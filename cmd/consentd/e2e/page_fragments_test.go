@@ -21,10 +21,15 @@ import (
 )
 
 // fragments returns the fenced code blocks in a page that are tagged with language.
-func fragments(t *testing.T, page, language string) (blocks []string) {
+func fragments(t *testing.T, page, language string) []string {
+	t.Helper()
+	return sourceTree(checkout(t)).fragments(t, page, language)
+}
+
+func (s sourceTree) fragments(t *testing.T, page, language string) (blocks []string) {
 	t.Helper()
 	block := regexp.MustCompile("(?s)```" + language + "\n(.*?)```")
-	for _, found := range block.FindAllStringSubmatch(readCheckout(t, page), -1) {
+	for _, found := range block.FindAllStringSubmatch(s.read(t, page), -1) {
 		blocks = append(blocks, found[1])
 	}
 	if len(blocks) == 0 {
@@ -193,10 +198,16 @@ func personalize() {}
 func TestTypesOfSDKPage(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
+	sourceTree(checkout(t)).checkSDKPage(t)
+}
+
+// checkSDKPage type-checks the Go snippets in the tree's docs/sdk.md against the checkout's SDK.
+func (s sourceTree) checkSDKPage(t *testing.T) {
+	t.Helper()
 	goTool := lookRuntime(t, "go")
 
 	// The first block contains the imports. Each remaining block is wrapped in a function.
-	blocks := pageBlocks(t, "docs/sdk.md", "(")
+	blocks := s.pageBlocks(t, "docs/sdk.md", "(")
 	var source strings.Builder
 	source.WriteString("package page\n" + blocks[0] + goNames)
 	for _, lines := range blocks[1:] {

@@ -139,8 +139,9 @@ func TestClusterAndSidecarOfPages(t *testing.T) {
 	}
 
 	remote := " --addr " + all + " --ca ca.pem --token-file "
+	policy := filepath.Join(checkout(t), "examples/shop/policy.yaml")
 	site.run(t, "consentd cluster status --wait-healthy"+remote+"operator.token\n"+
-		"consentd policy apply "+clitest.CommonPolicy(t)+remote+"operator.token\n"+
+		"consentd policy apply "+policy+remote+"operator.token\n"+
 		"consentd record withdraw anna@example.com newsletter/email"+remote+"shop.token\n"+
 		"consentd record erase ben@example.com"+remote+"shop.token")
 
@@ -175,7 +176,7 @@ func TestCallersOfSecurityPage(t *testing.T) {
 		t.Fatalf("second serve command = %q, want it to add flags to %q", serveWithCA, serve)
 	}
 	replica := site.start(t, serveWithCA,
-		"--data-dir", t.TempDir(), "--policy", clitest.CommonPolicy(t))
+		"--data-dir", t.TempDir(), "--policy", clitest.ShopPolicy)
 	replica.WaitReady(t)
 
 	for _, check := range []string{checkByToken, checkByCertificate} {

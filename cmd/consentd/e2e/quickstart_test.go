@@ -34,16 +34,22 @@ func TestReadmeProgram(t *testing.T) {
 	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
-	program := writeProgram(t, t.TempDir(), "main.go", `package main
+	program := writeProgram(t, t.TempDir(), "main.go", sourceTree(checkout(t)).readmeGoProgram(t))
+
+	runPage(t, "../README.md", "\n## Usage", "\n### Filter", `go run -C "$CONSENTD" `+program,
+		"Chosen for you")
+}
+
+// readmeGoProgram wraps the Go snippet of the tree's README in a program.
+func (s sourceTree) readmeGoProgram(t *testing.T) string {
+	t.Helper()
+	return `package main
 		import ("context"; "fmt"; "log"; "os"; "time"; "github.com/consentd/consentd/client")
 		func main() {
 			ctx := context.Background()
 			c, err := client.Dial(ctx, os.Getenv("CONSENTD_ADDR"), client.WithTimeout(time.Minute))
 			if err != nil { log.Fatal(err) }
-		`+fragments(t, "README.md", "go")[0]+"}")
-
-	runPage(t, "../README.md", "\n## Usage", "\n### Filter", `go run -C "$CONSENTD" `+program,
-		"Chosen for you")
+		` + s.fragments(t, "README.md", "go")[0] + "}"
 }
 
 // TestReadmeBenchmark runs the README's benchmark briefly. Any verdict is accepted, because other
@@ -62,39 +68,50 @@ func TestReadmeBenchmark(t *testing.T) {
 	}
 }
 
+// quickstartRuntimes maps each language of the quickstart to a tool that its commands need.
+var quickstartRuntimes = map[string]string{
+	"Go": "go", "Python": "python3", "Java": "javac", "JavaScript": "npm", "PHP": "composer",
+}
+
+// quickstartOutput is what each program of the quickstart prints before the allowed id.
+const quickstartOutput = "Chosen for you\nstatistics: off\nallowed: "
+
+// quickstart returns the sections of the tree's quickstart that a user of a language follows.
+func (s sourceTree) quickstart(t *testing.T, language string) (sections string) {
+	t.Helper()
+	const name = "docs/quickstart.md"
+	page := s.inlineExamples(t, s.read(t, name))
+
+	// The indented lines of the policy would be taken for commands.
+	page = strings.Replace(page, s.fragments(t, name, "yaml")[0], "", 1)
+
+	for _, heading := range []string{"1. Start a server", language, "3. See why"} {
+		_, section, found := strings.Cut(page, "# "+heading+"\n")
+		if !found {
+			t.Fatalf("the quickstart has no section %q", heading)
+		}
+		section, _, _ = strings.Cut(section, "\n##")
+		sections += section
+	}
+	return sections
+}
+
 // TestGettingStarted runs the quickstart in each language, and then the same program with the
 // sidecar and the token of docs/checks.md. For Python, it continues to the end of the reading path.
 func TestGettingStarted(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
-	quickstart := inlineExamples(t, readCheckout(t, "docs/quickstart.md"))
-
-	// The indented lines of the policy would be taken for commands.
-	quickstart = strings.Replace(quickstart, fragments(t, "docs/quickstart.md", "yaml")[0], "", 1)
-
-	section := func(heading string) string {
-		_, text, found := strings.Cut(quickstart, "# "+heading+"\n")
-		if !found {
-			t.Fatalf("the quickstart has no section %q", heading)
-		}
-		text, _, _ = strings.Cut(text, "\n##")
-		return text
-	}
-
-	for language, runtime := range map[string]string{
-		"Go": "go", "Python": "python3", "Java": "javac", "JavaScript": "npm", "PHP": "composer",
-	} {
+	for language, runtime := range quickstartRuntimes {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
 			lookRuntime(t, runtime)
-			const output = "Chosen for you\nstatistics: off\nallowed: "
-			page := section("1. Start a server") + section(language) + section("3. See why") +
+			page := sourceTree(checkout(t)).quickstart(t, language) +
 				"\n    kill %1; wait\n\n" + readCheckout(t, "docs/checks.md") +
 				rerunWithToken(t, language)
 			wants := []string{
-				output + "user-42\n", "ERASED",
+				quickstartOutput + "user-42\n", "ERASED",
 				"NO_CONSENT", "ALLOW CONSENT", "WITHDRAWN", "OBJECTED_MARKETING",
-				output + "user-45\n",
+				quickstartOutput + "user-45\n",
 			}
 
 			var last string
@@ -197,6 +214,12 @@ func runPage(t *testing.T, name, from, until, last string, wants ...string) {
 // runPageText is like runPage, but takes the page's contents.
 func runPageText(t *testing.T, page, last string, wants ...string) {
 	t.Helper()
+	sourceTree(checkout(t)).runPageText(t, page, last, wants...)
+}
+
+// runPageText runs a page with the clients of the tree, and with the checkout's consentd.
+func (s sourceTree) runPageText(t *testing.T, page, last string, wants ...string) {
+	t.Helper()
 	python := lookRuntime(t, "/usr/bin/python3")
 
 	// The docs start this server in a separate terminal, so run it in the background.
@@ -218,10 +241,7 @@ func runPageText(t *testing.T, page, last string, wants ...string) {
 	).Replace(page)
 
 	folder := clitest.ShortDir(t)
-	module, err := filepath.Abs("../../..")
-	if err != nil {
-		t.Fatal(err)
-	}
+	module := string(s)
 	cmd := clitest.Plain.Command(t)
 	bin := t.TempDir()
 	for name, program := range map[string]string{"consentd": cmd.Path, "python3": python} {
@@ -237,7 +257,8 @@ func runPageText(t *testing.T, page, last string, wants ...string) {
 			continue
 		}
 
-		if path := writeProgram(t, folder, name, program); filepath.Ext(path) == ".py" {
+		path := writeProgram(t, folder, name, program)
+		if filepath.Ext(path) == ".py" && module == checkout(t) {
 			checkPythonTypes(t, path)
 		}
 	}
@@ -266,11 +287,11 @@ func runPageText(t *testing.T, page, last string, wants ...string) {
 
 // inlineExamples replaces each command that copies a quickstart program with the program itself,
 // so that runPageText adapts its address and timeout.
-func inlineExamples(t *testing.T, page string) string {
+func (s sourceTree) inlineExamples(t *testing.T, page string) string {
 	t.Helper()
 	command := regexp.MustCompile(`    cp "\$CONSENTD/(examples/quickstart/(.*))" \.\n`)
 	for _, found := range command.FindAllStringSubmatch(page, -1) {
-		program := "Save this as `" + found[2] + "`\n```text\n" + readCheckout(t, found[1])
+		program := "Save this as `" + found[2] + "`\n```text\n" + s.read(t, found[1])
 		page = strings.Replace(page, found[0], program+"```\n", 1)
 	}
 	return page

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,10 +13,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/released"
 	"github.com/consentd/consentd/internal/test/testlong"
-	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testrace"
-	"github.com/consentd/consentd/internal/test/testrelease"
 )
 
 // TestReleasedData opens data directories and backups written by each release. Every replica must
@@ -27,16 +25,15 @@ func TestReleasedData(t *testing.T) {
 	testrace.Skip(t)
 	testlong.Skip(t)
 	t.Parallel()
-	releases := testrelease.All
+	releases := released.All
 	if !testlong.Full() {
-		releases = []testrelease.Release{releases[0], testrelease.Last}
+		releases = []released.Release{releases[0], releases[len(releases)-1]}
 	}
 
 	// The releases are tested sequentially, because each needs seven processes.
 	for _, release := range releases {
 		t.Run(release.Version, func(t *testing.T) {
-			recorded := filepath.Join("testdata", "releases", release.Commit)
-			dir := unpackRecorded(t, filepath.Join(recorded, "data.tar.gz"))
+			dir := released.Unpack(t, release.Version, "data.tar.gz")
 			key := filepath.Join(dir, "pseudonym.key")
 
 			clusters := map[string]*clitest.Cluster{
@@ -58,7 +55,7 @@ func TestReleasedData(t *testing.T) {
 					}
 
 					for _, m := range members {
-						checkRecorded(t, m, filepath.Join(recorded, name+".txt"))
+						checkRecorded(t, m, released.File(t, release.Version, name+".txt"))
 					}
 				})
 			}
@@ -69,17 +66,12 @@ func TestReleasedData(t *testing.T) {
 // TestReleasedFiles loads the callers files and answers files that releases have written.
 func TestReleasedFiles(t *testing.T) {
 	t.Parallel()
-	releases := filepath.Join("testdata", "releases")
-	archives, err := filepath.Glob(filepath.Join(releases, "*", "files.tar.gz"))
-	if err != nil || len(archives) == 0 {
-		t.Fatalf("found no recorded files in %s: %v", releases, err)
-	}
-
-	for _, archive := range archives {
-		t.Run(filepath.Base(filepath.Dir(archive)), func(t *testing.T) {
-			dir := unpackRecorded(t, archive)
+	withoutFiles := len(released.Before(t, "0.12.0"))
+	for _, release := range released.All[withoutFiles:] {
+		t.Run(release.Version, func(t *testing.T) {
+			dir := released.Unpack(t, release.Version, "files.tar.gz")
 			replica := clitest.Plain.Replica(t, filepath.Join(dir, "data"),
-				"--policy", filepath.Join(releases, "policy.yaml"),
+				"--policy", "testdata/releases/policy.yaml",
 				"--callers", filepath.Join(dir, "callers.yaml"))
 			ask := func(caller string, args ...string) clitest.Result {
 				token := filepath.Join(dir, caller+".token")
@@ -109,31 +101,11 @@ func TestReleasedFiles(t *testing.T) {
 	}
 }
 
-func unpackRecorded(t *testing.T, archive string) (dir string) {
-	t.Helper()
-	dir = t.TempDir()
-	if out, err := exec.Command("tar", "-xzf", archive, "-C", dir).CombinedOutput(); err != nil {
-		t.Fatalf("failed to unpack %s: %v: %s", archive, err, out)
-	}
-	return dir
-}
-
-// launchRecorded starts replicas on new addresses, using the data directories data/n1, data/n2 and
-// so on.
+// launchRecorded starts replicas on the data directories data/n1, data/n2 and so on.
 func launchRecorded(t *testing.T, data, key string, replicas int) *clitest.Cluster {
 	t.Helper()
-	c := clitest.Plain.NewCluster(t)
-	for range replicas {
-		c.Add(t)
-	}
-
+	c := clitest.Plain.RecordedCluster(t, data, key, replicas)
 	for _, m := range c.Members {
-		m.Data = filepath.Join(data, m.ID)
-		m.Flags = []string{"--node-id", m.ID, "--pseudonym-key-file", key}
-		if replicas > 1 {
-			m.Flags = append(m.Flags, "--raft-listen", testnet.FreeAddress(t),
-				"--bootstrap-expect", fmt.Sprint(replicas), "--join", strings.Join(c.Addrs(), ","))
-		}
 		m.Launch(t)
 	}
 	return c

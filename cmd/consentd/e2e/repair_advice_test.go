@@ -123,12 +123,12 @@ func (r *repair) removedVoter() {
 }
 
 // lostWrites follows the error of a check. It has three sidecars: one started before the loss is
-// detected, one started afterwards, and one from release 0.4.0.
+// detected, one started afterwards, and one of the last release.
 func (r *repair) lostWrites() {
 	r.forkWithOldCopy()
 	upstream := r.n2.Addr + "," + r.n3.Addr
-	older := clitest.Release("0.4.0")
-	if _, err := older(); err != nil { // unavailable with -short or without git history
+	older := clitest.LastRelease
+	if _, err := older(); err != nil { // unavailable without LONG=1 or Git history
 		older = clitest.Plain
 	}
 	early, released := clitest.Plain.Sidecar(r.t, upstream), older.Sidecar(r.t, upstream)
@@ -145,7 +145,7 @@ func (r *repair) lostWrites() {
 		clitest.Must(r.t, addr, "subject", "history", "carl")
 		r.wantNoDecisions(addr)
 	}
-	r.waitAnswer(released.Addr, "anna", "STALE")
+	r.waitNoAnswer(released.Addr)
 	r.n2.WaitStatus(r.t, "/readyz", 200)
 	r.waitStatus(r.n2, "answers no check")
 

@@ -21,7 +21,6 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testrace"
-	"github.com/consentd/consentd/internal/test/testrelease"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -31,34 +30,22 @@ const runAsConsentd = "RUN_AS_CONSENTD"
 // Program returns the path to a consentd binary, building it on first use.
 type Program func() (path string, err error)
 
-// The binaries under test. Past releases are built without the race detector.
+// The binaries under test.
 var (
 	// Checked runs the test binary itself as consentd, so go test -race also checks it for races.
 	Checked Program = os.Executable
 	// Plain is built without the race detector, for tests of output and data rather than
 	// concurrency.
 	Plain Program = sync.OnceValues(buildPlain)
-	// LastRelease is the newest release.
-	LastRelease = Release(testrelease.Last.Version)
+	// LastRelease is the last release, built without the race detector.
+	LastRelease Program = sync.OnceValues(buildLastRelease)
 )
 
-// releasedPrograms maps commits to their programs, so that each release is built once.
-var releasedPrograms sync.Map
-
-// Release returns the program of a version in [testrelease.All], such as "0.8.0".
-func Release(version string) Program {
-	commit := testrelease.Commit(version)
-	program, _ := releasedPrograms.LoadOrStore(commit, releasedProgram(commit))
-	return program.(Program)
-}
-
-func releasedProgram(commit string) Program {
-	return sync.OnceValues(func() (string, error) {
-		if !testlong.Full() {
-			return "", fmt.Errorf("%w, and with LONG=1", released.ErrNoHistory)
-		}
-		return released.Build(context.Background(), commit, Dir)
-	})
+func buildLastRelease() (string, error) {
+	if !testlong.Full() {
+		return "", fmt.Errorf("%w, and with LONG=1", released.ErrNoHistory)
+	}
+	return released.Build(context.Background(), Dir)
 }
 
 // buildPlain uses the flags of released.Build, so that both share Go's build cache.
@@ -77,7 +64,7 @@ func buildPlain() (string, error) {
 	return path, err
 }
 
-// Command returns an exec.Cmd for the binary. It skips the test if an old release can't be built
+// Command returns an exec.Cmd for the binary. It skips the test if the last release can't be built
 // because the Git history is missing.
 func (p Program) Command(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
@@ -131,9 +118,7 @@ type ServerProcess struct {
 // addresses.
 func (p Program) Start(t *testing.T, addr string, args ...string) *ServerProcess {
 	t.Helper()
-	args, env := withTimers(args)
-	s := &ServerProcess{Addr: addr, Cmd: p.Command(t, args...)}
-	s.Cmd.Env = append(s.Cmd.Env, env...)
+	s := &ServerProcess{Addr: addr, Cmd: p.Command(t, withTimers(args)...)}
 	logs, err := s.Cmd.StderrPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -323,6 +308,26 @@ func (p Program) NewCluster(t *testing.T) *Cluster {
 	return &Cluster{program: p, Dir: dir, Key: NewKey(t, dir)}
 }
 
+// RecordedCluster prepares replicas on the data directories data/n1, data/n2 and so on, without
+// starting them. The replicas get new addresses, and keep their stored policies.
+func (p Program) RecordedCluster(t *testing.T, data, key string, size int) *Cluster {
+	t.Helper()
+	c := &Cluster{program: p, Dir: ShortDir(t), Key: key}
+	for range size {
+		c.Add(t)
+	}
+
+	for _, m := range c.Members {
+		m.Data = filepath.Join(data, m.ID)
+		m.Flags = []string{"--node-id", m.ID, "--pseudonym-key-file", key}
+		if size > 1 {
+			m.Flags = append(m.Flags, "--raft-listen", testnet.FreeAddress(t),
+				"--bootstrap-expect", fmt.Sprint(size), "--join", strings.Join(c.Addrs(), ","))
+		}
+	}
+	return c
+}
+
 // Add prepares a replica without starting it.
 func (c *Cluster) Add(t *testing.T, flags ...string) *Member {
 	t.Helper()
@@ -334,7 +339,7 @@ func (c *Cluster) Add(t *testing.T, flags ...string) *Member {
 		Data:    filepath.Join(c.Dir, id),
 		Flags: append([]string{
 			"--node-id", id, "--raft-listen", testnet.FreeAddress(t), "--pseudonym-key-file", c.Key,
-			"--policy", CommonPolicy(t),
+			"--policy", ShopPolicy,
 		}, flags...),
 	}
 	c.Members = append(c.Members, m)

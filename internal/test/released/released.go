@@ -1,4 +1,5 @@
-// Package released builds released versions of consentd for compatibility tests.
+// Package released gives compatibility tests the sources and the binary of the last release, and
+// the recorded data of every release. No test builds an earlier release.
 package released
 
 import (
@@ -12,27 +13,12 @@ import (
 	"testing"
 )
 
-// Release commits.
-const (
-	First      = "dedfb0e"
-	Second     = "2dcdb85"
-	Third      = "d1179e6f"
-	Fourth     = "ea9690f1"
-	Fifth      = "216d0fa3"
-	Sixth      = "3b83cd23"
-	Seventh    = "3ba410aa"
-	Eighth     = "28c8488a"
-	Ninth      = "7b8b8713"
-	Tenth      = "8183d46b"
-	Eleventh   = "147b2e37"
-	Twelfth    = "53c03285"
-	Thirteenth = "ac8d4abd"
-	Last       = Thirteenth // the baseline of make bench-guard
-)
+// Last is the commit of the last release. Scripts read this line.
+const Last = "ac8d4abd"
 
 // ErrNoHistory is returned in -short mode, or when the commit is unavailable, as in a source
 // archive or a shallow clone.
-var ErrNoHistory = errors.New("released versions are unavailable: run the test in a full clone, " +
+var ErrNoHistory = errors.New("the last release is unavailable: run the test in a full clone, " +
 	"without -short")
 
 // Sources extracts a commit into a subdirectory of dir, and returns its path. The caller must
@@ -60,18 +46,19 @@ func Sources(ctx context.Context, commit, dir string) (string, error) {
 	return sources, err
 }
 
-// Build builds consentd at commit, without the race detector, and returns the binary's path. It
+// Build builds the last release, without the race detector, and returns the binary's path. It
 // writes the sources and the binary to dir, which the caller must remove. Repeated builds use Go's
 // build cache.
-func Build(ctx context.Context, commit, dir string) (program string, err error) {
-	sources, err := Sources(ctx, commit, dir)
+func Build(ctx context.Context, dir string) (program string, err error) {
+	sources, err := Sources(ctx, Last, dir)
 	if err != nil {
 		return "", err
 	}
-	program = filepath.Join(dir, "consentd-"+commit)
+
 	// With -trimpath, builds in different directories share the build cache.
+	program = filepath.Join(dir, "consentd-"+Last)
 	_, err = run(ctx, sources, "go", "build", "-trimpath", "-buildvcs=false",
-		"-ldflags=-w -X main.version="+commit, "-o", program, "./cmd/consentd")
+		"-ldflags=-w -X main.version="+Last, "-o", program, "./cmd/consentd")
 	return program, err
 }
 

@@ -187,39 +187,51 @@ func (r *recordingRestore) Restore(
 	return stream.SendAndClose(&consentv1.RestoreResponse{})
 }
 
-// TestUploadStaysCompressed checks that a backup is decompressed before upload only for servers
-// older than 0.5.0.
+// startRecordingRestore starts a fake cluster that writes with the given rules.
+func startRecordingRestore(t *testing.T, rules version.Rules) (addr string, _ *recordingRestore) {
+	t.Helper()
+	fake := &recordingRestore{rules: rules, received: make(chan *consentv1.RestoreRequest, 1)}
+	addr = clitest.StartFake(t, func(s *grpc.Server) {
+		consentv1.RegisterClusterServiceServer(s, fake)
+	})
+	return addr, fake
+}
+
 func TestUploadStaysCompressed(t *testing.T) {
 	t.Parallel()
-	const plain = "a backup"
 	var compressed strings.Builder
 	w, err := cluster.CompressBackup(&compressed)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = io.WriteString(w, plain)
+	_, err = io.WriteString(w, "a backup")
 	if err := errors.Join(err, w.Close()); err != nil {
 		t.Fatal(err)
 	}
 	file := clitest.WriteFile(t, "backup", compressed.String())
 
-	for rules, want := range map[version.Rules]struct {
-		chunk string
-		size  int
-	}{
-		version.SixthRules:   {plain, 0},
-		version.SeventhRules: {compressed.String(), compressed.Len()},
-	} {
-		fake := &recordingRestore{rules: rules, received: make(chan *consentv1.RestoreRequest, 1)}
-		addr := clitest.StartFake(t, func(s *grpc.Server) {
-			consentv1.RegisterClusterServiceServer(s, fake)
-		})
-		clitest.Must(t, addr, "cluster", "restore", file)
+	addr, fake := startRecordingRestore(t, version.OldestRules)
+	clitest.Must(t, addr, "cluster", "restore", file)
 
-		got := <-fake.received
-		if string(got.GetChunk()) != want.chunk || got.GetSizeBytes() != int64(want.size) {
-			t.Errorf("rules %d: restore request = %v, want %+v", rules, got, want)
-		}
+	got := <-fake.received
+	size := int64(compressed.Len())
+	if string(got.GetChunk()) != compressed.String() || got.GetSizeBytes() != size {
+		t.Errorf("restore request = %v, want the %d compressed bytes", got, size)
+	}
+}
+
+// An outdated cluster would discard the opt-outs that the backup lacks.
+func TestRestoreRefusesOutdatedCluster(t *testing.T) {
+	t.Parallel()
+	addr, fake := startRecordingRestore(t, version.OldestRules-1)
+	file := clitest.WriteFile(t, "backup", "a backup")
+
+	got := clitest.Ask(t, addr, "cluster", "restore", file, "--replace")
+	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "too old to keep the opt-outs") {
+		t.Errorf("cluster restore --replace = %+v, want an error about the opt-outs", got)
+	}
+	if len(fake.received) > 0 {
+		t.Error("cluster restore --replace uploaded the backup, want no upload")
 	}
 }
 

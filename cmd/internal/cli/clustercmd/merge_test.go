@@ -138,12 +138,6 @@ func (p *mergeProxy) GetClusterStatus(
 	return p.to.GetClusterStatus(ctx, request)
 }
 
-func (p *mergeProxy) ListTenants(
-	ctx context.Context, request *consentv1.ListTenantsRequest,
-) (*consentv1.ListTenantsResponse, error) {
-	return p.to.ListTenants(ctx, request)
-}
-
 func (p *mergeProxy) Merge(
 	in grpc.ClientStreamingServer[consentv1.MergeRequest, consentv1.MergeResponse],
 ) error {
@@ -358,8 +352,6 @@ func TestRefusedMerge(t *testing.T) {
 		{stranger.run(m.cluster, "--yes"), cli.ExitFailed, []string{"pseudonym key", unchanged}},
 		{m.run(m.proxy(failAt(beforeMerge, full)), "--yes"), cli.ExitFailed,
 			[]string{"disk full", unchanged}},
-		{m.run(m.proxy(failAt(beforeMerge, status.Error(codes.Unimplemented, "?"))), "--yes"),
-			cli.ExitFailed, []string{"upgrade it to 0.11.0", unchanged}},
 		{merge(clitest.WriteFile(t, "notes", "text")), cli.ExitFailed, []string{unchanged}},
 		{merge("--data-dir", t.TempDir()), cli.ExitFailed, []string{unchanged}},
 		{merge(m.backup, "--work-dir", m.backup), cli.ExitFailed, []string{"set --work-dir"}},

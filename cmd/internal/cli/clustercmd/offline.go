@@ -169,8 +169,10 @@ See docs/repair.md for the full procedure, and for the clients to restart.`,
 			confirm := func(s cluster.LastState) error {
 				progress.end()
 				c.Messagef("%s", lastStateText(&s))
+				ids := wording.CountOf(s.Subjects, "id")
+				tenants := wording.CountOf(s.Tenants, "tenant")
 				question := fmt.Sprintf("Create a new cluster with %s as its only member (%s, %s)?",
-					s.NodeID, wording.CountOf(s.Subjects, "id"), wording.CountOf(s.Tenants, "tenant"))
+					s.NodeID, ids, tenants)
 				if len(s.Others) > 0 {
 					question = fmt.Sprintf("Never run %s with the old data again. %s",
 						strings.Join(s.Others, " or "), question)

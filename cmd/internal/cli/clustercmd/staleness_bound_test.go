@@ -11,13 +11,13 @@ import (
 )
 
 // TestStalenessBoundWithReleases changes the staleness bound in a mixed-version cluster. A sidecar
-// from an older release must adopt the new bound.
+// of the last release must adopt the new bound.
 func TestStalenessBoundWithReleases(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
 	c := clitest.LastRelease.Cluster(t, 3, clitest.RealTimers)
 	all := strings.Join(c.Addrs(), ",")
-	sidecar := clitest.Release("0.2.0").Sidecar(t, all)
+	sidecar := clitest.LastRelease.Sidecar(t, all)
 	runAs(t, c, c.Members[0], clitest.Plain)
 	clitest.Must(t, c.Members[0].Addr, "cluster", "set", "--max-staleness", "20s")
 

@@ -89,14 +89,6 @@ func TestHoldAfterAnUpgrade(t *testing.T) {
 	wantUpgrade(t, m, version.NewestRules, "n1")
 }
 
-func wantNotFinalized(t *testing.T, m *clitest.Member, cause string) {
-	t.Helper()
-	got := clitest.Ask(t, m.Addr, "cluster", "finalize-upgrade")
-	if got.Code == cli.ExitDone || !strings.Contains(got.Stderr, cause) {
-		t.Errorf("finalize-upgrade on %s = %+v, want an error with %q", m.ID, got, cause)
-	}
-}
-
 // wantUpgrade checks the rules version that a member uses for writes, and its upgrade status in
 // text and JSON.
 func wantUpgrade(t *testing.T, m *clitest.Member, rules version.Rules, holders ...string) {

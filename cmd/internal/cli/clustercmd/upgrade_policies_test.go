@@ -15,14 +15,14 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// TestMixedVersionPolicies applies policies during and after a rolling upgrade. A sidecar from an
-// older release must enforce a policy that contains unknown keys.
+// TestMixedVersionPolicies applies policies during and after a rolling upgrade. A sidecar of the
+// last release must enforce the newest policy.
 func TestMixedVersionPolicies(t *testing.T) {
 	t.Parallel()
 	c := clitest.LastRelease.Cluster(t, 3)
 	upgraded, old := c.Members[0], c.Members[1]
 	c.WaitStatus(t, upgraded, "a cluster of three", clitest.Healthy(3, 3))
-	text, err := os.ReadFile(clitest.CommonPolicy(t))
+	text, err := os.ReadFile(clitest.ShopPolicy)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -31,7 +31,7 @@ func TestMixedVersionPolicies(t *testing.T) {
 			"--reason", "ticket 7")
 	}
 	shop, anna := string(text), "anna@example.com"
-	clitest.Must(t, old.Addr, "policy", "apply", clitest.CommonPolicy(t))
+	clitest.Must(t, old.Addr, "policy", "apply", clitest.ShopPolicy)
 	clitest.Must(t, old.Addr, "record", "grant", anna, "newsletter/email", "--at", "2026-01-02",
 		"--notice-version", "3", "--method", "web_form", "--source", "shop", "--proof", "forms/7")
 	clitest.Must(t, old.Addr, "record", "link", anna, "customer-1")
@@ -50,7 +50,7 @@ func TestMixedVersionPolicies(t *testing.T) {
 	for _, m := range c.Members[1:] {
 		runAs(t, c, m, clitest.Plain)
 	}
-	sidecar := clitest.Release("0.4.0-pre").Sidecar(t, strings.Join(c.Addrs(), ","))
+	sidecar := clitest.LastRelease.Sidecar(t, strings.Join(c.Addrs(), ","))
 	looser := strings.Replace(withTexts, "double_opt_in: true", "double_opt_in: false", 1)
 	leader := c.WaitStatus(t, old, "a cluster of three", clitest.Healthy(3, 3)).Leader
 	follower := c.Except(leader)[0]
