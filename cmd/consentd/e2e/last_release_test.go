@@ -12,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/released"
-	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrace"
 )
@@ -71,7 +70,7 @@ func TestGoProgramsOfLastRelease(t *testing.T) {
 
 	// The ad server's module has the only other dependency of the examples.
 	files["go.mod"] = last.read(t, "examples/adserver/go.mod")
-	files["go.sum"] = last.read(t, "examples/adserver/go.sum")
+	files["go.sum"] = last.read(t, "examples/adserver/go.sum") + readCheckout(t, "go.sum")
 
 	user := t.TempDir()
 	for name, text := range files {
@@ -81,21 +80,12 @@ func TestGoProgramsOfLastRelease(t *testing.T) {
 		writeProgram(t, user, name, text)
 	}
 
-	// Unlike a replace directive, a workspace reuses the packages that go test has compiled. Unlike
-	// go build, go list -export doesn't link the programs.
-	const module = "github.com/consentd/consentd"
-	for _, args := range [][]string{
-		{"mod", "edit", "-module=example.com/user", "-droprequire", module, "-dropreplace", module},
-		{"work", "init", ".", checkout(t)},
-		{"list", "-export", "./..."},
-	} {
-		cmd := testexec.CommandContext(t.Context(), lookRuntime(t, "go"), args...)
-		cmd.Dir = user
-		cmd.Env = append(os.Environ(), "GOWORK="+filepath.Join(user, "go.work"))
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%s failed: %v\n%s", cmd, err, out)
-		}
-	}
+	goTool := lookRuntime(t, "go")
+	mustRun(t, user, goTool, "mod", "edit", "-module=example.com/user",
+		"-replace=github.com/consentd/consentd="+checkout(t))
+
+	// Unlike go build, this command compiles the programs without linking them.
+	mustRun(t, user, goTool, "list", "-mod=mod", "-export", "./...")
 }
 
 // goExamples returns the Go files that users copy from, by path. The examples of the SDK become

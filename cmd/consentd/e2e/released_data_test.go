@@ -89,7 +89,7 @@ func TestReleasedFiles(t *testing.T) {
 				{"shop", "check anna@example.com newsletter/email", "ALLOW"},
 				{"shop", "check ben@example.com newsletter/email", "WITHDRAWN"},
 				{"shop", "check cara@example.com newsletter/email", "NO_CONSENT"},
-				{"shop", "record withdraw anna@example.com newsletter/email", "lacks the role"},
+				{"shop", "record withdraw anna@example.com newsletter/email", "lacks a role"},
 				{"other-shop", "check anna@example.com newsletter/email", "tenant"},
 			} {
 				got := ask(call.caller, strings.Fields(call.args)...)
