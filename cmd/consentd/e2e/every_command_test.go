@@ -126,7 +126,8 @@ func (s *smokeTest) localCommands() {
 }
 
 func (s *smokeTest) recordCommands() {
-	s.run("policy apply "+clitest.ShopPolicy, "version 2")
+	edited := readCheckout(s.T, "examples/shop/policy.yaml") + "# reviewed\n"
+	s.run("policy apply "+clitest.WriteFile(s.T, "policy.yaml", edited), "version 2")
 	s.run("policy apply --tenant trial "+clitest.ShopPolicy, "version 1")
 	s.run("tenant list", "trial")
 	s.run("tenant remove trial --yes", "trial")

@@ -118,7 +118,7 @@ func policyChanges(ctx context.Context, c *cli.Context, applied *consentv1.Merge
 
 func readPolicy(
 	ctx context.Context, c *cli.Context, tenant string, version int64,
-) (pol *policy.Policy, err error) {
+) (parsed *policy.Policy, err error) {
 	err = c.Call(ctx, func(ctx context.Context, server *cli.Connection) error {
 		reply, err := server.Policies.GetPolicy(ctx, &consentv1.GetPolicyRequest{
 			Tenant:  tenant,
@@ -127,10 +127,10 @@ func readPolicy(
 		if err != nil {
 			return err
 		}
-		pol, err = rules.ParsePolicy([]byte(reply.GetPolicy().GetDocument()))
+		parsed, err = rules.ParsePolicy([]byte(reply.GetPolicy().GetDocument()))
 		return err
 	})
-	return pol, err
+	return parsed, err
 }
 
 func (o *mergeOutput) text(w io.Writer) {
