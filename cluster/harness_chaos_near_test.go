@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cache"
+	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster/chaos"
 	"github.com/consentd/consentd/consent"
@@ -23,7 +24,7 @@ const chaosCaches = 4
 // chaosNear is a near cache with a faulty connection to the replicas. A replacement cache gets a
 // new name in the workload, because it may serve older state than its predecessor.
 type chaosNear struct {
-	*client.NearCache
+	*nearcache.Cache
 	name          string
 	conn          *faultyConn
 	clockOffset   *atomic.Int64 // clock skew in nanoseconds
@@ -66,7 +67,7 @@ func (r *chaosRun) newCache(name string, seed uint64) *chaosNear {
 		name: name, conn: newFaultyConn(r.apis, r.streamFaults, seed), clockOffset: &atomic.Int64{},
 	}
 	n.now = skewedClock(n.clockOffset)
-	o := client.NearOptions{Conn: n.conn, MaxBytes: cache.MinBytes, Now: n.now}
+	o := nearcache.Options{Conn: n.conn, MaxBytes: cache.MinBytes, Now: n.now}
 	if seed%2 == 1 {
 		o.Tenants = []string{"shop", chaos.PolicyTenant}
 	}
@@ -78,11 +79,11 @@ func (r *chaosRun) newCache(name string, seed uint64) *chaosNear {
 		o.Logger = slog.New(slog.NewTextHandler(r.tb.Output(), nil)).With("cache", name)
 	}
 	var err error
-	if n.NearCache, err = client.NewNearCache(o); err != nil {
+	if n.Cache, err = client.NewNearCache(o); err != nil {
 		r.tb.Fatal(err)
 	}
 	if thrashed {
-		n.stopThrashing = thrash(n.NearCache)
+		n.stopThrashing = thrash(n.Cache)
 	}
 	return n
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
@@ -87,7 +87,7 @@ func newLargeRecord(tb testing.TB, tenant uint32) rules.Record {
 }
 
 // thrash repeatedly looks up more subjects than the near cache can hold, until stop is called.
-func thrash(n *client.NearCache) (stop func()) {
+func thrash(n *nearcache.Cache) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
@@ -70,7 +71,7 @@ func TestLinkedEverywhere(t *testing.T) {
 		}
 		readers := map[string]func(at consent.Revision, subject string) (allowed bool, err error){}
 		addCache := func(name string, conn grpc.ClientConnInterface) {
-			near, err := client.NewNearCache(client.NearOptions{Conn: conn})
+			near, err := client.NewNearCache(nearcache.Options{Conn: conn})
 			if err != nil {
 				t.Fatal(err)
 			}
