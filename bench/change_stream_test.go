@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
@@ -75,7 +76,7 @@ func startWatched(b *testing.B) (*cluster.Node, *traffic) {
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { _ = conn.Close() })
-	near, err := client.NewNearCache(client.NearOptions{Conn: conn, MaxBytes: 16 << 20})
+	near, err := client.NewNearCache(nearcache.Options{Conn: conn, MaxBytes: 16 << 20})
 	if err != nil {
 		b.Fatal(err)
 	}

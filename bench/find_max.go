@@ -25,23 +25,23 @@ const (
 
 // search finds the highest rate that meets thresholds.
 type search struct {
-	slo []Threshold
+	slo []report.Threshold
 
 	full  Options // Options for the final, full-length run.
 	trial Options // Options for the short trial runs.
 
 	// measure is Run, except in tests.
-	measure func(context.Context, Options) (*Report, error)
+	measure func(context.Context, Options) (*report.Report, error)
 
 	// withPauses is set once latency spikes are attributed to the server rather than the machine.
 	// Trials are then judged by whole-run percentiles.
 	withPauses bool
 
-	peak   float64 // Closed-loop throughput, in requests/s.
-	met    float64 // Highest trial rate that met the thresholds.
-	beside float64 // Highest rate relative to that of an empty handler, or 0 if unknown.
-	trials int     // Number of trials so far.
-	last   *Report // Most recent report for the server under test.
+	peak   float64        // Closed-loop throughput, in requests/s.
+	met    float64        // Highest trial rate that met the thresholds.
+	beside float64        // Highest rate relative to that of an empty handler, or 0 if unknown.
+	trials int            // Number of trials so far.
+	last   *report.Report // Most recent report for the server under test.
 	notes  []string
 }
 
@@ -57,7 +57,7 @@ type search struct {
 // handler shows that the server causes the pauses. "max-rate" is 0 if no rate meets the thresholds,
 // or if a trial would have too few samples. In that case, a note says whether the server or the
 // load generator's machine is the cause.
-func FindMax(ctx context.Context, o Options, slo []Threshold) (*Report, error) {
+func FindMax(ctx context.Context, o Options, slo []report.Threshold) (*report.Report, error) {
 	scenario, err := findScenario(o.Scenario)
 	switch {
 	case err != nil:
@@ -100,7 +100,7 @@ func (s *search) completeReport(rate float64) {
 	if rate == 0 {
 		s.last.Verdicts = nil
 		for _, t := range s.slo {
-			s.last.Verdicts = append(s.last.Verdicts, Verdict{
+			s.last.Verdicts = append(s.last.Verdicts, report.Verdict{
 				Threshold: t.String(),
 				Why:       "not met at any rate",
 			})
@@ -108,7 +108,7 @@ func (s *search) completeReport(rate float64) {
 	}
 }
 
-func newSearch(o Options, scenario *Scenario, slo []Threshold) *search {
+func newSearch(o Options, scenario *Scenario, slo []report.Threshold) *search {
 	// Save the rate before setDefaults replaces 0, which lets the search choose a starting rate.
 	start := o.Rate
 	o.setDefaults(scenario)
@@ -126,7 +126,7 @@ func newSearch(o Options, scenario *Scenario, slo []Threshold) *search {
 	s.full.Warmup = trial.Warmup
 
 	// Include the remaining trials and the full run in the time estimate.
-	trial.Observe = func(m Moment, left time.Duration) {
+	trial.Observe = func(m report.Moment, left time.Duration) {
 		trials := time.Duration(max(0, usualTrials-s.trials)) * (trial.Warmup + trial.Duration)
 		if o.Empty != "" {
 			trials *= 2
@@ -286,7 +286,7 @@ func (s *search) trialAt(rate float64) Options {
 // trialHeadroom returns a trial's headroom: the factor by which its latency percentiles could grow
 // and still meet the thresholds. A trial that passes has a headroom above 1. If the percentiles
 // don't explain the verdict, the headroom is 0 for a failure and +Inf for a pass.
-func (s *search) trialHeadroom(r *Report) float64 {
+func (s *search) trialHeadroom(r *report.Report) float64 {
 	met := s.judge(r)
 
 	room := math.Inf(1)
@@ -328,14 +328,14 @@ func (s *search) confirm(ctx context.Context, found float64) (float64, error) {
 }
 
 // judge sets the report's verdicts, and reports whether it reached its rate and met the thresholds.
-func (s *search) judge(r *Report) bool {
-	judged := Report{Runs: slices.Clone(r.Runs)}
+func (s *search) judge(r *report.Report) bool {
+	judged := report.Report{Runs: slices.Clone(r.Runs)}
 	for i := range judged.Runs {
 		judged.Runs[i].Latency = s.latency(&judged.Runs[i])
 	}
 	met := judged.Judge(s.slo)
 	r.Verdicts = judged.Verdicts
-	return met && !r.Interrupted && !slices.ContainsFunc(r.Runs, func(run Result) bool {
+	return met && !r.Interrupted && !slices.ContainsFunc(r.Runs, func(run report.Result) bool {
 		return !reachedRate(&run)
 	})
 }

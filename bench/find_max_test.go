@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/consentd/consentd/bench/report"
 )
 
 const (
@@ -29,15 +31,16 @@ type simulation struct {
 	met      []float64 // rates at which the server's typical p99 was below 1 ms
 }
 
-func (s *simulation) measure(_ context.Context, o Options) (*Report, error) {
+func (s *simulation) measure(_ context.Context, o Options) (*report.Report, error) {
 	if o.Closed {
-		return &Report{Runs: []Result{{Seconds: 1, Rate: simulatedPeak, Requests: 1e6}}}, nil
+		peak := report.Result{Seconds: 1, Rate: simulatedPeak, Requests: 1e6}
+		return &report.Report{Runs: []report.Result{peak}}, nil
 	}
 	load := math.Pow(o.Rate/simulatedLimit, 0.7) * math.Exp(0.05*s.random.NormFloat64())
 	if s.trials++; s.drift > 0 {
 		load *= math.Pow(s.drift, math.Sin(float64(s.trials)/20))
 	}
-	usual := Latency{P50: 300 * load, P99: 1000 * max(load, s.noise), P999: 2000 * load}
+	usual := report.Latency{P50: 300 * load, P99: 1000 * max(load, s.noise), P999: 2000 * load}
 	pauses := s.empty
 	if o.Target != o.Empty {
 		pauses = s.server
@@ -50,10 +53,10 @@ func (s *simulation) measure(_ context.Context, o Options) (*Report, error) {
 	if pauses > 0 {
 		whole.P99 *= 3
 	}
-	return &Report{Settings: o.settings(), Runs: []Result{{
+	return &report.Report{Settings: o.settings(), Runs: []report.Result{{
 		Seconds: o.Duration.Seconds(), Rate: min(o.Rate, simulatedPeak), Offered: o.Rate,
 		Requests: 1e6, Latency: whole, Usual: &usual,
-		Extra: []Figure{newFigure(figureLeftOut, pauses, "%")},
+		Extra: []report.Figure{newFigure(figureLeftOut, pauses, "%")},
 	}}}, nil
 }
 
@@ -61,7 +64,7 @@ func (s *simulation) measure(_ context.Context, o Options) (*Report, error) {
 // notes.
 func (s *simulation) find(t *testing.T, list string) (rate, beside float64, notes string) {
 	t.Helper()
-	slo, err := ParseThresholds(list)
+	slo, err := report.ParseThresholds(list)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,7 +140,7 @@ func TestSearchOnUnsteadyMachine(t *testing.T) {
 
 // Pauses affect only some intervals, whereas overload affects every interval.
 func TestUsualLatency(t *testing.T) {
-	run := func(slow func(ms int) bool) (usual *Latency, missing float64) {
+	run := func(slow func(ms int) bool) (usual *report.Latency, missing float64) {
 		var samples []sample
 		for i := range 20_000 { // 10 samples per millisecond
 			latency := int32(5000) // 0.5 ms
@@ -146,12 +149,12 @@ func TestUsualLatency(t *testing.T) {
 			}
 			samples = append(samples, sample{due: int64(i) * 100_000, latency: latency})
 		}
-		slo, err := ParseThresholds("p99<1ms")
+		slo, err := report.ParseThresholds("p99<1ms")
 		if err != nil {
 			t.Fatal(err)
 		}
 		i := newIntervals(samples, 2e9)
-		return i.medianLatency(Latency{Max: 7}), i.violatingFraction(slo)
+		return i.medianLatency(report.Latency{Max: 7}), i.violatingFraction(slo)
 	}
 	usual, missing := run(func(ms int) bool { return ms%100 < 12 })
 	if usual.P99 != 500 || usual.Max != 7 || missing != 0.2 {

@@ -125,7 +125,7 @@ func newFleetCaller(l *load, _ *grpc.ClientConn) callerFunc {
 }
 
 // measureFleet runs the checks, the writes and the withdrawal probe concurrently.
-func (l *load) measureFleet(ctx context.Context) (*Result, error) {
+func (l *load) measureFleet(ctx context.Context) (*report.Result, error) {
 	defer func() { l.fleetRuns++ }()
 
 	withdrawals := newWithdrawalProbe(l)
@@ -134,7 +134,7 @@ func (l *load) measureFleet(ctx context.Context) (*Result, error) {
 	}
 
 	checks := l.newRun(*l.o, l.o.Callers)
-	var result, writes *Result
+	var result, writes *report.Result
 	var all errgroup.Group
 	all.Go(func() (err error) {
 		result, err = checks.measure(ctx)
@@ -175,7 +175,9 @@ func (l *load) measureFleet(ctx context.Context) (*Result, error) {
 
 // runFleetWrites generates the open-loop write load, with the same duration and arrival
 // distribution as the checks.
-func (l *load) runFleetWrites(ctx context.Context, withdrawals *withdrawalProbe) (*Result, error) {
+func (l *load) runFleetWrites(
+	ctx context.Context, withdrawals *withdrawalProbe,
+) (*report.Result, error) {
 	o := *l.o
 	o.Closed = false
 	o.Rate = o.WriteRate
@@ -183,7 +185,7 @@ func (l *load) runFleetWrites(ctx context.Context, withdrawals *withdrawalProbe)
 	o.Seed++ // random arrivals must not coincide with the checks
 
 	// Disable progress, metrics and profiles, which the concurrent check run already handles.
-	o.Observe = func(Moment, time.Duration) {}
+	o.Observe = func(report.Moment, time.Duration) {}
 	o.Ops = nil
 	o.Profiles = ""
 	o.BesideEmpty = false
@@ -196,7 +198,7 @@ func (l *load) runFleetWrites(ctx context.Context, withdrawals *withdrawalProbe)
 }
 
 // addWrites merges the write results into result.
-func addWrites(result, writes *Result) {
+func addWrites(result, writes *report.Result) {
 	result.Checked += writes.Checked
 	result.Wrong += writes.Wrong
 
@@ -220,7 +222,7 @@ func addWrites(result, writes *Result) {
 
 // addFleetUsage adds to result the resource usage of the replicas and the load generator during the
 // measurement.
-func (r *run) addFleetUsage(result *Result) {
+func (r *run) addFleetUsage(result *report.Result) {
 	seconds := r.after.at.Sub(r.before.at).Seconds()
 	if seconds <= 0 {
 		return // the warm-up was interrupted
@@ -275,6 +277,6 @@ func (r *run) addFleetUsage(result *Result) {
 	}
 }
 
-func addNote(result *Result, format string, args ...any) {
+func addNote(result *report.Result, format string, args ...any) {
 	result.Notes = append(result.Notes, fmt.Sprintf(format, args...))
 }

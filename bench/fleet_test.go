@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/consentd/consentd/bench"
+	"github.com/consentd/consentd/bench/report"
 	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -63,7 +64,7 @@ func TestFleet(t *testing.T) {
 
 // fleetRun is the result of a run, with its metrics indexed by name.
 type fleetRun struct {
-	bench.Result
+	report.Result
 	figures map[string]float64
 }
 
@@ -75,12 +76,12 @@ func (r fleetRun) hasNote(words string) bool {
 func runFleet(ctx context.Context, t *testing.T, o bench.Options, f *faults) (runs []fleetRun) {
 	t.Helper()
 	o.Conn.More = f.dialOptions()
-	report, err := bench.Run(ctx, o)
+	measured, err := bench.Run(ctx, o)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	for _, result := range report.Runs {
+	for _, result := range measured.Runs {
 		run := fleetRun{result, map[string]float64{}}
 		for _, figure := range result.Extra {
 			run.figures[figure.Name] = figure.Value
@@ -204,7 +205,7 @@ func testFleetUsage(t *testing.T, o bench.Options) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	o.Duration = time.Minute
-	o.Observe = func(bench.Moment, time.Duration) { cancel() }
+	o.Observe = func(report.Moment, time.Duration) { cancel() }
 
 	run := runFleet(ctx, t, o, new(faults))[0]
 	cores := run.figures["replica-2-cpu"]

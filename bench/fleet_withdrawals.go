@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/consentd/consentd/bench/internal/fleet"
+	"github.com/consentd/consentd/bench/report"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/lib/ctxsleep"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -201,7 +202,7 @@ func (p *withdrawalProbe) noteFailure(ctx context.Context, err error) {
 }
 
 // addTo adds the probe's answers, metrics and notes to a result.
-func (p *withdrawalProbe) addTo(result *Result) {
+func (p *withdrawalProbe) addTo(result *report.Result) {
 	result.Checked += p.checks.Answered
 	result.Wrong += p.checks.Wrong
 

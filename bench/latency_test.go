@@ -14,7 +14,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/consentd/consentd/bench"
 	"github.com/consentd/consentd/bench/report"
 	"github.com/consentd/consentd/internal/lib/localserver"
 	"github.com/consentd/consentd/internal/test/testexec"
@@ -49,7 +48,7 @@ func (g generator) command(target string, duration time.Duration, more ...string
 }
 
 // start starts a command, and returns a function that waits for its result.
-func (g generator) start(command []string) (wait func() bench.Result) {
+func (g generator) start(command []string) (wait func() report.Result) {
 	var out bytes.Buffer
 	cmd := testexec.CommandContext(g.b.Context(), command[0], command[1:]...)
 	cmd.Stdout, cmd.Stderr = &out, os.Stderr
@@ -57,9 +56,9 @@ func (g generator) start(command []string) (wait func() bench.Result) {
 		g.b.Fatal(err)
 	}
 
-	return func() bench.Result {
+	return func() report.Result {
 		_ = cmd.Wait() // a saturated run exits with 1, but still prints a report
-		r, err := bench.ReadReport(&out)
+		r, err := report.ReadReport(&out)
 		if err != nil {
 			g.b.Fatalf("failed to read the report of %q: %v", command, err)
 		}
@@ -73,7 +72,7 @@ func (g generator) start(command []string) (wait func() bench.Result) {
 	}
 }
 
-func (g generator) measure(target string, more ...string) bench.Result {
+func (g generator) measure(target string, more ...string) report.Result {
 	return g.start(g.command(target, latencyRun, more...))()
 }
 
@@ -98,7 +97,7 @@ type figures map[string][]float64
 func (f figures) add(unit string, value float64) { f[unit] = append(f[unit], value) }
 
 // addLatency adds the latency of a run under a prefix.
-func (f figures) addLatency(prefix string, r bench.Result) {
+func (f figures) addLatency(prefix string, r report.Result) {
 	f.add(prefix+"p50-µs", r.Latency.P50)
 	f.add(prefix+"p90-µs", r.Latency.P90)
 	f.add(prefix+"p99-µs", r.Latency.P99)
@@ -107,7 +106,7 @@ func (f figures) addLatency(prefix string, r bench.Result) {
 }
 
 // addRatios adds the ratios of a run's latency to the baseline's latency.
-func (f figures) addRatios(prefix string, r, baseline bench.Result) {
+func (f figures) addRatios(prefix string, r, baseline report.Result) {
 	f.add(prefix+"p90-ratio", r.Latency.P90/baseline.Latency.P90)
 	f.add(prefix+"usual-p99-ratio", usualP99(r)/usualP99(baseline))
 }
@@ -122,7 +121,7 @@ func (f figures) reportMedians(b *testing.B) {
 
 // usualP99 returns the median of a run's per-interval p99 latencies, so that a machine stall
 // doesn't dominate the result.
-func usualP99(r bench.Result) float64 {
+func usualP99(r report.Result) float64 {
 	var all []float64
 	for _, moment := range r.Series {
 		all = append(all, moment.P99)
@@ -284,7 +283,7 @@ func BenchmarkBeside(b *testing.B) {
 	} {
 		b.Run(test.name, func(b *testing.B) {
 			g, f := generator{b, g.program}, figures{}
-			checks := func() bench.Result { return g.measure(test.target, "--rate", everydayRate) }
+			checks := func() report.Result { return g.measure(test.target, "--rate", everydayRate) }
 			for b.Loop() {
 				alone := checks()
 				f.addLatency("alone-", alone)

@@ -51,7 +51,7 @@ func (r *run) monitor(ctx context.Context) {
 func (r *run) collect() {
 	w := r.drain()
 	now := time.Now()
-	m := Moment{
+	m := report.Moment{
 		At:     (now.Sub(r.began) - r.o.Warmup).Seconds(),
 		Rate:   float64(w.counters.answered) / now.Sub(r.lastRead).Seconds(),
 		P50:    micros(w.latency, 50),
@@ -79,12 +79,12 @@ func (r *run) drain() *window {
 }
 
 // result returns the run's result, including a probe's metrics. All callers must have finished.
-func (r *run) result(figures []Figure) (*Result, error) {
+func (r *run) result(figures []report.Figure) (*report.Result, error) {
 	r.drain()
 	measured := min(max(r.ended.Sub(r.began)-r.o.Warmup, 0), r.o.Duration)
 	ran := measured.Seconds()
 	total := &r.total.counters
-	result := &Result{
+	result := &report.Result{
 		Seconds:  ran,
 		Unit:     r.scenario.Unit,
 		Requests: total.requests,
@@ -136,7 +136,7 @@ func (r *run) result(figures []Figure) (*Result, error) {
 }
 
 // addUsualLatency adds latency percentiles that exclude short pauses, if enabled.
-func (r *run) addUsualLatency(result *Result) {
+func (r *run) addUsualLatency(result *report.Result) {
 	if len(r.o.slo) > 0 {
 		intervals := newIntervals(r.total.samples, r.o.Duration)
 		result.Usual = intervals.medianLatency(result.Latency)
@@ -170,12 +170,12 @@ const (
 
 // reachedRate reports whether a run sustained its target rate. It tolerates a shortfall of about
 // one request, which may still have been in flight at the end.
-func reachedRate(r *Result) bool {
+func reachedRate(r *report.Result) bool {
 	return r.Rate >= minRateShare*r.Offered || (r.Offered-r.Rate)*r.Seconds < 1.5
 }
 
 // addNotes adds remarks on the validity of the result.
-func (r *run) addNotes(result *Result) {
+func (r *run) addNotes(result *report.Result) {
 	say := func(text string, args ...any) { addNote(result, text, args...) }
 
 	if result.Wrong > 0 {
@@ -206,7 +206,7 @@ func (r *run) addNotes(result *Result) {
 }
 
 // noteOnGenerator returns a warning if the load generator affected the result, and "" otherwise.
-func (r *run) noteOnGenerator(result *Result) string {
+func (r *run) noteOnGenerator(result *report.Result) string {
 	lag := micros(r.total.lag, 99)
 	late := float64(r.total.counters.generatorLate) / float64(result.Requests)
 	wasOftenLate := late > maxLateShare && result.Dropped == 0

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cache"
+	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules"
@@ -231,7 +232,7 @@ func (s service) checks(b *testing.B, unit string, callers int) side {
 func startSidecar(tb testing.TB, transport string) service {
 	tb.Helper()
 	replica := startReplica(tb, "unix")
-	near, err := client.NewNearCache(client.NearOptions{Conn: replica.conn, MaxBytes: 64 << 20})
+	near, err := client.NewNearCache(nearcache.Options{Conn: replica.conn, MaxBytes: 64 << 20})
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -247,7 +248,7 @@ func startSidecar(tb testing.TB, transport string) service {
 
 // holdsAll reads all subjects through a near cache, and reports whether they were all already
 // cached.
-func holdsAll(tb testing.TB, near *client.NearCache, ids []string) bool {
+func holdsAll(tb testing.TB, near *nearcache.Cache, ids []string) bool {
 	tb.Helper()
 	ctx := context.Background()
 	view, err := near.View(ctx, consent.Consistency{})

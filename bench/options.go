@@ -68,14 +68,14 @@ type Options struct {
 
 	Profiles string // directory for profiles of the measured window. Empty: none
 
-	slo   []Threshold // set by FindMax; enables Result.Usual
-	usual bool        // compute Result.Usual from check requests only
+	slo   []report.Threshold // set by FindMax; enables Result.Usual
+	usual bool               // compute Result.Usual from check requests only
 
 	Version, Commit string                         // the load generator's build, for the report
 	Message         func(text string, args ...any) // receives log messages. nil: discards them
 	// Observe, if set, is called with the progress about once a second. Moment.At is relative to
 	// the start of the first run.
-	Observe func(m Moment, left time.Duration)
+	Observe func(m report.Moment, left time.Duration)
 }
 
 // Arrivals is the distribution of the times between requests.
@@ -140,7 +140,7 @@ func (o *Options) setDefaults(s *Scenario) {
 		o.Message = func(string, ...any) {}
 	}
 	if o.Observe == nil {
-		o.Observe = func(Moment, time.Duration) {}
+		o.Observe = func(report.Moment, time.Duration) {}
 	}
 }
 
@@ -218,8 +218,8 @@ func (o *Options) validateTarget(s *Scenario) error {
 }
 
 // settings converts the options to report settings.
-func (o *Options) settings() Settings {
-	s := Settings{
+func (o *Options) settings() report.Settings {
+	s := report.Settings{
 		Client:      report.ClientGRPC,
 		Scenario:    o.Scenario,
 		Target:      cmp.Or(o.Called, o.Target),

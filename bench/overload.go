@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/consentd/consentd/bench/report"
 )
 
 // Overload test parameters. The duration is split equally among the phases.
@@ -20,7 +22,7 @@ const overloadError = "ResourceExhausted OVERLOADED"
 
 // measureOverload measures the peak throughput, runs at 2x and 10x that rate, and then measures
 // recovery at half of it. It returns the result of the 10x phase.
-func measureOverload(ctx context.Context, l *load) (*Result, error) {
+func measureOverload(ctx context.Context, l *load) (*report.Result, error) {
 	part := l.o.Duration / overloadParts
 	peak, err := l.runPhase(ctx, 0, part, l.o.Warmup)
 	if err != nil || peak.Rate == 0 {
@@ -38,13 +40,13 @@ func measureOverload(ctx context.Context, l *load) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	figures := []Figure{
+	figures := []report.Figure{
 		newFigure("peak-rate", peak.Rate, "requests/s"),
 		newFigure("calm-check-p99", extraFigure(calm, "check-p99"), "µs"),
 		newFigure("calm-batch-p99", extraFigure(calm, "batch-p99"), "µs"),
 	}
 
-	var overloaded *Result
+	var overloaded *report.Result
 	for _, times := range []float64{2, 10} {
 		if overloaded, err = l.runPhase(ctx, times*peak.Rate, part, 0); err != nil {
 			return nil, err
@@ -66,7 +68,7 @@ func measureOverload(ctx context.Context, l *load) (*Result, error) {
 // runPhase runs one phase of an overload test. A rate of 0 selects a closed loop.
 func (l *load) runPhase(
 	ctx context.Context, rate float64, duration, warmup time.Duration,
-) (*Result, error) {
+) (*report.Result, error) {
 	o := *l.o
 	o.Rate = rate
 	o.Duration = duration
@@ -81,11 +83,11 @@ func (l *load) runPhase(
 }
 
 // overloadFigures returns the metrics for a phase that ran at a multiple of the peak rate.
-func overloadFigures(times float64, overloaded, peak, calm *Result) []Figure {
-	share := func(name string, part, whole float64, unit string) Figure {
+func overloadFigures(times float64, overloaded, peak, calm *report.Result) []report.Figure {
+	share := func(name string, part, whole float64, unit string) report.Figure {
 		return newFigure(fmt.Sprintf("%.0fx-%s", times, name), ratio(part, whole), unit)
 	}
-	besideCalm := func(name string) Figure {
+	besideCalm := func(name string) report.Figure {
 		p99 := extraFigure(overloaded, name)
 		return share(name, p99, extraFigure(calm, name), "of the calm p99")
 	}
@@ -95,7 +97,7 @@ func overloadFigures(times float64, overloaded, peak, calm *Result) []Figure {
 
 	// Half of the requests are checks, and half are batches.
 	due := float64(overloaded.Requests)
-	return []Figure{
+	return []report.Figure{
 		share("goodput", overloaded.Rate, peak.Rate, "of the peak"),
 		besideCalm("check-p99"),
 		besideCalm("batch-p99"),
@@ -107,7 +109,7 @@ func overloadFigures(times float64, overloaded, peak, calm *Result) []Figure {
 
 // secondsToRecover returns the recovery time after the overload. This is the end of the last
 // interval that had errors, or a p99 above recoveredFactor times the baseline's.
-func secondsToRecover(after, before *Result) (seconds float64) {
+func secondsToRecover(after, before *report.Result) (seconds float64) {
 	for _, m := range after.Series {
 		if m.P99 > recoveredFactor*before.Latency.P99 || m.Errors > 0 {
 			seconds = m.At
@@ -118,7 +120,7 @@ func secondsToRecover(after, before *Result) (seconds float64) {
 
 // overloadNotes returns the notes for the 10x phase. They replace the usual notes, because this
 // phase is expected to miss its target rate.
-func overloadNotes(r *Result) (notes []string) {
+func overloadNotes(r *report.Result) (notes []string) {
 	timesSent := 10 * (1 - ratio(float64(r.Dropped), float64(r.Requests)))
 	if timesSent < 5 {
 		notes = append(notes, fmt.Sprintf("the load reached only %.1fx of the intended 10x peak "+
@@ -137,12 +139,12 @@ func recoveryDuration(o *Options) time.Duration {
 	return max(o.Duration/overloadParts, min(o.Duration, 5*time.Second))
 }
 
-func newFigure(name string, value float64, unit string) Figure {
-	return Figure{Name: name, Value: value, Unit: unit}
+func newFigure(name string, value float64, unit string) report.Figure {
+	return report.Figure{Name: name, Value: value, Unit: unit}
 }
 
 // extraFigure returns a scenario-specific metric, or 0 if it is missing.
-func extraFigure(r *Result, name string) float64 {
+func extraFigure(r *report.Result, name string) float64 {
 	for _, f := range r.Extra {
 		if f.Name == name {
 			return f.Value

@@ -25,11 +25,13 @@ func ServeEmpty(ctx context.Context, l net.Listener) error {
 
 // RunEmpty measures the empty handler at o.Empty, using o.Rate. The result is the baseline latency
 // of the load generator's machine, independent of the server at o.Target.
-func RunEmpty(ctx context.Context, o Options) (*Report, error) { return runEmpty(ctx, o, Run) }
+func RunEmpty(ctx context.Context, o Options) (*report.Report, error) {
+	return runEmpty(ctx, o, Run)
+}
 
 func runEmpty(
-	ctx context.Context, o Options, measure func(context.Context, Options) (*Report, error),
-) (*Report, error) {
+	ctx context.Context, o Options, measure func(context.Context, Options) (*report.Report, error),
+) (*report.Report, error) {
 	switch o.Scenario {
 	case scenarioSDK, scenarioBid:
 		o.Scenario = scenarioSDK
@@ -66,19 +68,19 @@ const maxMachineFactor = 2
 //   - The empty handler misses the thresholds too.
 //   - The server's p99 is at most twice the handler's.
 //   - The server's median is within the thresholds, or at most twice the handler's.
-func DueToMachine(slo []Threshold, server, empty Latency) bool {
-	meets := func(l Latency) bool {
-		return (&Report{Runs: []Result{{Rate: 1, Latency: l}}}).Judge(slo)
+func DueToMachine(slo []report.Threshold, server, empty report.Latency) bool {
+	meets := func(l report.Latency) bool {
+		return (&report.Report{Runs: []report.Result{{Rate: 1, Latency: l}}}).Judge(slo)
 	}
 	m := server.P50
-	medianOnly := Latency{Mean: m, Max: m, P50: m, P90: m, P99: m, P999: m, P9999: m}
+	medianOnly := report.Latency{Mean: m, Max: m, P50: m, P90: m, P99: m, P999: m, P9999: m}
 	return !meets(empty) && server.P99 <= maxMachineFactor*empty.P99 &&
 		(meets(medianOnly) || server.P50 <= maxMachineFactor*empty.P50)
 }
 
 // percentiles returns the latency percentile thresholds in slo, which are sensitive to pauses.
-func percentiles(slo []Threshold) []Threshold {
-	return slices.DeleteFunc(slices.Clone(slo), func(t Threshold) bool {
+func percentiles(slo []report.Threshold) []report.Threshold {
+	return slices.DeleteFunc(slices.Clone(slo), func(t report.Threshold) bool {
 		_, found := t.Percentile()
 		return !found
 	})
@@ -86,7 +88,7 @@ func percentiles(slo []Threshold) []Threshold {
 
 // latency returns the latency to compare with the thresholds. It excludes pauses unless
 // s.withPauses is set.
-func (s *search) latency(run *Result) Latency {
+func (s *search) latency(run *report.Result) report.Latency {
 	if s.withPauses {
 		return run.Latency
 	}
@@ -127,7 +129,7 @@ func (s *search) explainMiss(ctx context.Context) error {
 // it measures that at the same rate. If the handler pauses less than half as often, the server is
 // to blame rather than the machine, and s.withPauses is set.
 func (s *search) explainPauses(ctx context.Context, rate float64) error {
-	if (&Report{Runs: s.last.Runs}).Judge(percentiles(s.slo)) {
+	if (&report.Report{Runs: s.last.Runs}).Judge(percentiles(s.slo)) {
 		return nil
 	}
 
@@ -205,7 +207,7 @@ func (i intervals) percentiles(percentile float64) []float64 {
 
 // medianLatency computes each percentile per interval, and returns the median across intervals. The
 // mean and maximum are taken from the whole run.
-func (i intervals) medianLatency(whole Latency) *Latency {
+func (i intervals) medianLatency(whole report.Latency) *report.Latency {
 	if len(i.latencies) == 0 {
 		return &whole
 	}
@@ -213,7 +215,7 @@ func (i intervals) medianLatency(whole Latency) *Latency {
 		all := i.percentiles(percentile)
 		return (all[(len(all)-1)/2] + all[len(all)/2]) / 2
 	}
-	return &Latency{
+	return &report.Latency{
 		Mean:  whole.Mean,
 		Max:   whole.Max,
 		P50:   at(50),
@@ -226,7 +228,7 @@ func (i intervals) medianLatency(whole Latency) *Latency {
 
 // violatingFraction returns the fraction of intervals that violate a latency threshold. If there
 // are several thresholds, it returns the largest fraction.
-func (i intervals) violatingFraction(slo []Threshold) (share float64) {
+func (i intervals) violatingFraction(slo []report.Threshold) (share float64) {
 	for _, t := range slo {
 		percentile, found := t.Percentile()
 		if !found || len(i.latencies) == 0 {

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/consentd/consentd/bench/report"
 	"github.com/consentd/consentd/internal/lib/ctxsleep"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -22,7 +23,9 @@ const (
 
 // measureWithdrawals withdraws one consent after another, and measures the time from the
 // acknowledgement to the last ALLOW from any address.
-func measureWithdrawals(ctx context.Context, l *load, within time.Duration) ([]Figure, error) {
+func measureWithdrawals(
+	ctx context.Context, l *load, within time.Duration,
+) ([]report.Figure, error) {
 	addresses := l.o.Reach
 	if len(addresses) == 0 {
 		addresses = strings.Split(l.o.Target, ",")
@@ -45,7 +48,7 @@ func measureWithdrawals(ctx context.Context, l *load, within time.Duration) ([]F
 		longest = max(longest, one)
 	}
 
-	return []Figure{
+	return []report.Figure{
 		newFigure("last-allow-p50", micros(took, 50), "µs"),
 		newFigure("last-allow-p99", micros(took, 99), "µs"),
 		newFigure("last-allow", float64(longest)/float64(time.Microsecond), "µs"),
@@ -154,7 +157,7 @@ const recoveryTimeout = time.Minute
 
 // killLeader kills the leader a third of the way through the run, under load, and measures the time
 // until a write succeeds.
-func killLeader(ctx context.Context, l *load, within time.Duration) ([]Figure, error) {
+func killLeader(ctx context.Context, l *load, within time.Duration) ([]report.Figure, error) {
 	if ctxsleep.For(ctx, within/3) != nil {
 		return nil, nil //nolint:nilerr // the run ended early, so there is nothing to measure
 	}
@@ -178,7 +181,7 @@ func killLeader(ctx context.Context, l *load, within time.Duration) ([]Figure, e
 		return nil, fmt.Errorf("restarting %s: %w", name, err)
 	}
 	micros := float64(took) / float64(time.Microsecond)
-	return []Figure{newFigure("first-write", micros, "µs")}, nil
+	return []report.Figure{newFigure("first-write", micros, "µs")}, nil
 }
 
 // waitForWrite retries a write until it succeeds or recoveryTimeout expires, even if ctx is

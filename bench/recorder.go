@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
+	"github.com/consentd/consentd/bench/report"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -185,8 +186,8 @@ func (w *window) add(o *window) {
 }
 
 // kindFigures returns p50 and p99 of each kind of request, in scenarios with several.
-func (w *window) kindFigures() []Figure {
-	var figures []Figure
+func (w *window) kindFigures() []report.Figure {
+	var figures []report.Figure
 	for _, kind := range slices.Sorted(maps.Keys(w.kinds)) {
 		latency := w.kinds[kind]
 		figures = append(

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/consentd/consentd/bench/report"
 )
 
 // A request that is late because its caller was waiting for a previous response isn't attributed to
@@ -53,7 +55,7 @@ func TestKindsOfRequests(t *testing.T) {
 	for name, want := range map[string]float64{
 		"check-p50": 1000, "check-p99": 1000, "batch-p50": 20_000, "batch-p99": 20_000,
 	} {
-		result := &Result{Extra: total.kindFigures()}
+		result := &report.Result{Extra: total.kindFigures()}
 		if got := extraFigure(result, name); got < 0.99*want || got > 1.01*want {
 			t.Errorf("metric %s = %.0f µs, want %.0f", name, got, want)
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/bench"
+	"github.com/consentd/consentd/bench/report"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/testlong"
@@ -53,7 +54,7 @@ func (s *stallingState) View(ctx context.Context, c consent.Consistency) (backen
 // measureStalled measures a server that stalls for the given duration, starting at the first check.
 func (s *stallingState) measureStalled(
 	t *testing.T, o bench.Options, takes time.Duration,
-) bench.Result {
+) report.Result {
 	t.Helper()
 	over := make(chan struct{})
 	end := sync.OnceFunc(func() { close(over) })
@@ -88,7 +89,7 @@ func startMeasured(t *testing.T) (*stallingState, bench.Options) {
 	return s, short
 }
 
-func measure(t *testing.T, o bench.Options) *bench.Report {
+func measure(t *testing.T, o bench.Options) *report.Report {
 	t.Helper()
 	r, err := bench.Run(t.Context(), o)
 	if err != nil {
@@ -244,7 +245,7 @@ func testTimeLeft(t *testing.T, _ *stallingState, o bench.Options) {
 	defer cancel()
 	var first time.Duration
 	o.Duration, o.Repeats = time.Second, 1000
-	o.Observe = func(_ bench.Moment, left time.Duration) {
+	o.Observe = func(_ report.Moment, left time.Duration) {
 		first = max(first, left)
 		cancel()
 	}
@@ -261,7 +262,7 @@ func testProgressTime(t *testing.T, _ *stallingState, o bench.Options) {
 	t.Helper()
 	o.Duration, o.Repeats = 200*time.Millisecond, 3
 	last, began := 0.0, time.Now()
-	o.Observe = func(m bench.Moment, _ time.Duration) {
+	o.Observe = func(m report.Moment, _ time.Duration) {
 		if m.At <= last {
 			t.Errorf("progress time = %.2f s, want more than the previous %.2f s", m.At, last)
 		}
@@ -278,7 +279,7 @@ func testInterruption(t *testing.T, _ *stallingState, o bench.Options) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	o.Duration, o.Repeats = 10*time.Second, 3
-	o.Observe = func(m bench.Moment, _ time.Duration) {
+	o.Observe = func(m report.Moment, _ time.Duration) {
 		if m.Rate > 0 {
 			cancel()
 		}
@@ -305,7 +306,7 @@ func testInterruptedMaximum(t *testing.T, s *stallingState, o bench.Options) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	o.Duration, o.Timeout, o.Callers = time.Hour, time.Hour, 1
-	o.Observe = func(m bench.Moment, _ time.Duration) {
+	o.Observe = func(m report.Moment, _ time.Duration) {
 		if m.Errors > 0 {
 			cancel()
 			end()
@@ -328,7 +329,7 @@ func testInterruptedMaximum(t *testing.T, s *stallingState, o bench.Options) {
 func testFindMax(t *testing.T, _ *stallingState, o bench.Options) {
 	t.Helper()
 	testlong.SkipUnlessFull(t)
-	slo, err := bench.ParseThresholds("rate<100")
+	slo, err := report.ParseThresholds("rate<100")
 	if err != nil {
 		t.Fatal(err)
 	}

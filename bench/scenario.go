@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/consentd/consentd/bench/report"
 	"google.golang.org/grpc"
 )
 
@@ -19,7 +20,7 @@ type Scenario struct {
 	newCaller   func(*load, *grpc.ClientConn) callerFunc // called once per worker
 	probe       probe                                    // runs during the load; may be nil
 	// runPhases, if set, runs a multi-phase scenario instead of a single run.
-	runPhases    func(context.Context, *load) (*Result, error)
+	runPhases    func(context.Context, *load) (*report.Result, error)
 	needsCluster bool
 	usesSDK      bool
 }
@@ -29,7 +30,7 @@ type Scenario struct {
 type callerFunc func(ctx context.Context, i uint64) outcome
 
 // probe runs once during the load, within a time limit, and returns extra metrics.
-type probe func(ctx context.Context, l *load, within time.Duration) ([]Figure, error)
+type probe func(ctx context.Context, l *load, within time.Duration) ([]report.Figure, error)
 
 // ScenarioFleet is the name of the scenario that takes Options.Caches and Options.WriteRate.
 const ScenarioFleet = "fleet"

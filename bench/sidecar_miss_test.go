@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/consentd/consentd/bench"
 	"github.com/consentd/consentd/bench/internal/empty"
+	"github.com/consentd/consentd/bench/report"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -51,7 +51,7 @@ func BenchmarkSidecarMiss(b *testing.B) {
 
 // cost is the result of a run, plus the CPU time that its servers used.
 type cost struct {
-	bench.Result
+	report.Result
 	cpu time.Duration
 }
 

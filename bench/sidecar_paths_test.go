@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/consentd/consentd/bench"
+	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/server"
@@ -80,7 +81,7 @@ func serveSidecar(b *testing.B) (target string, dialHTTP dialer) {
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { _ = conn.Close() })
-	near, err := client.NewNearCache(client.NearOptions{Conn: conn, MaxBytes: 64 << 20})
+	near, err := client.NewNearCache(nearcache.Options{Conn: conn, MaxBytes: 64 << 20})
 	if err != nil {
 		b.Fatal(err)
 	}

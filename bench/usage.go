@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/consentd/consentd/bench/report"
 	"github.com/consentd/consentd/client"
 )
 
@@ -44,8 +45,8 @@ func (u serverUsage) coresSince(before serverUsage) float64 {
 	return (u.cpuSeconds - before.cpuSeconds) / u.at.Sub(before.at).Seconds()
 }
 
-func newUsage(seconds float64, units uint64) Usage {
-	return Usage{CPUSeconds: seconds, PerUnit: ratio(1e6*seconds, float64(units))}
+func newUsage(seconds float64, units uint64) report.Usage {
+	return report.Usage{CPUSeconds: seconds, PerUnit: ratio(1e6*seconds, float64(units))}
 }
 
 // usages reads CPU times from the servers' /metrics, with a short timeout in case a server is down.

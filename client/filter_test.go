@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/checkcore"
 	"github.com/consentd/consentd/internal/test/logtest"
@@ -19,16 +20,16 @@ import (
 )
 
 // cachingClients holds a client constructor for each caching mode.
-var cachingClients = map[string]func(*testing.T, *fixture) (*Client, *NearCache){
-	"in-process cache": func(t *testing.T, r *fixture) (*Client, *NearCache) {
+var cachingClients = map[string]func(*testing.T, *fixture) (*Client, *nearcache.Cache){
+	"in-process cache": func(t *testing.T, r *fixture) (*Client, *nearcache.Cache) {
 		t.Helper()
 		c := r.dial(t, WithNearCache(nearBytes))
-		return c, c.near.NearCache
+		return c, c.near.Cache
 	},
-	"sidecar": func(t *testing.T, r *fixture) (*Client, *NearCache) {
+	"sidecar": func(t *testing.T, r *fixture) (*Client, *nearcache.Cache) {
 		t.Helper()
 		upstream := r.dial(t, WithNearCache(nearBytes))
-		near := upstream.near.NearCache
+		near := upstream.near.Cache
 		sidecar := r.serve(t, "127.0.0.1:0", func(o *server.Options) {
 			*o = server.Options{
 				State: near, Upstream: upstream.conn, Ready: near.Ready, Logger: o.Logger,

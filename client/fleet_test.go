@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/client/internal/serverstate"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testlong"
@@ -32,7 +33,7 @@ var replicaCount atomic.Int64
 
 // follower is a near cache with its own connection, as in a sidecar.
 type follower struct {
-	*NearCache
+	*nearcache.Cache
 	conn         *grpc.ClientConn
 	unaryFills   atomic.Int64
 	healthChecks atomic.Int64 // sent on behalf of the sidecar's clients
@@ -60,7 +61,8 @@ func follow(t *testing.T, target string) *follower {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { f.conn.Close() })
-	if f.NearCache, err = NewNearCache(NearOptions{Conn: f.conn, MaxBytes: nearBytes}); err != nil {
+	f.Cache, err = NewNearCache(nearcache.Options{Conn: f.conn, MaxBytes: nearBytes})
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(f.Close)
@@ -87,7 +89,7 @@ func fleetFixture(t *testing.T, servers int, change ...func(*server.Options)) *f
 func (r *fixture) startSidecar(t *testing.T, f *follower) string {
 	t.Helper()
 	return r.serve(t, "127.0.0.1:0", func(o *server.Options) {
-		*o = server.Options{State: f.NearCache, Upstream: f.conn, Ready: f.Ready, Logger: o.Logger}
+		*o = server.Options{State: f.Cache, Upstream: f.conn, Ready: f.Ready, Logger: o.Logger}
 	}).address
 }
 

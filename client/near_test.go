@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules"
@@ -275,7 +276,7 @@ func inBubbleWithReplica(t *testing.T, test func(*checkerFixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		replica, conn := watchtest.NewReplica(t)
-		near, err := NewNearCache(NearOptions{Conn: conn, MaxBytes: nearBytes})
+		near, err := NewNearCache(nearcache.Options{Conn: conn, MaxBytes: nearBytes})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -284,7 +285,7 @@ func inBubbleWithReplica(t *testing.T, test func(*checkerFixture)) {
 		stream.Begin(10)
 		test(&checkerFixture{
 			nearChecker: &nearChecker{
-				NearCache: near, tenants: []string{"shop"}, seed: maphash.MakeSeed(),
+				Cache: near, tenants: []string{"shop"}, seed: maphash.MakeSeed(),
 			},
 			t: t, replica: replica, stream: stream,
 			client: &Client{shared: &shared{o: options{now: time.Now}}, tenant: "shop"},

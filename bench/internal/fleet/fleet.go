@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cache"
+	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/apierrors"
@@ -49,7 +50,7 @@ type member struct {
 	fleet  *Fleet
 	number int
 	conn   *grpc.ClientConn
-	near   *client.NearCache
+	near   *nearcache.Cache
 }
 
 // New returns a fleet without caches.
@@ -87,7 +88,7 @@ func (f *Fleet) addMember() (err error) {
 		return err
 	}
 
-	m.near, err = client.NewNearCache(client.NearOptions{
+	m.near, err = client.NewNearCache(nearcache.Options{
 		Conn:     m.conn,
 		MaxBytes: cache.MinBytes,
 		Tenants:  []string{f.o.Tenant},

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/bench"
+	"github.com/consentd/consentd/bench/report"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/lib/atomicfile"
@@ -185,10 +186,10 @@ func (b *benchConfig) add(cmd *cobra.Command) {
 	flags.BoolVar(&b.remove, "remove", false,
 		"erase the test data of earlier runs at --addr, and exit")
 	flags.BoolVar(&b.noProgress, "no-progress", false, "don't show progress")
-	flags.FuncP("output", "o", "output `format`: "+strings.Join(bench.Formats(), ", ")+
+	flags.FuncP("output", "o", "output `format`: "+strings.Join(report.Formats(), ", ")+
 		" (default table)", func(name string) error {
-		if !slices.Contains(bench.Formats(), name) {
-			return fmt.Errorf("choose one of %s", strings.Join(bench.Formats(), ", "))
+		if !slices.Contains(report.Formats(), name) {
+			return fmt.Errorf("choose one of %s", strings.Join(report.Formats(), ", "))
 		}
 		b.format = name
 		return nil
@@ -222,7 +223,7 @@ func measure(c *cli.Context, cmd *cobra.Command, b *benchConfig) error {
 		return removeDataset(c, cmd)
 	}
 
-	required, err := bench.ParseThresholds(b.require)
+	required, err := report.ParseThresholds(b.require)
 	if err != nil {
 		return cli.UsageErrorf("--require: %w", err)
 	}
@@ -255,35 +256,35 @@ func measure(c *cli.Context, cmd *cobra.Command, b *benchConfig) error {
 	}
 	defer stop()
 
-	report, err := runWithProgress(ctx, c, b, slo)
+	measured, err := runWithProgress(ctx, c, b, slo)
 	if err != nil {
 		return err
 	}
 
-	// Save the --slo verdicts, which Judge overwrites with those for --require. The report includes
-	// both.
-	sloVerdicts := report.Verdicts
-	report.Judge(required)
-	report.Verdicts = append(sloVerdicts, report.Verdicts...)
+	// Save the --slo verdicts, which Judge overwrites with those for --require. The report
+	// includes both.
+	sloVerdicts := measured.Verdicts
+	measured.Judge(required)
+	measured.Verdicts = append(sloVerdicts, measured.Verdicts...)
 
 	// Background load can only worsen the results, so ignore it if all thresholds are met.
-	isMet := len(report.Verdicts) > 0 && report.Met()
+	isMet := len(measured.Verdicts) > 0 && measured.Met()
 	hasFixedRate := !b.findMax && !b.Closed
 	var busy error
-	if !isMet && hasFixedRate && !report.Interrupted {
-		busy = explainBusy(report, func() (*bench.Report, error) {
+	if !isMet && hasFixedRate && !measured.Interrupted {
+		busy = explainBusy(measured, func() (*report.Report, error) {
 			options := b.Options
 			options.Duration = min(options.Duration, 2*time.Second)
 			options.Observe = nil
 			return withBaselineServer(ctx, options, bench.RunEmpty)
 		})
 	}
-	return reportBench(c, b, report, page, busy)
+	return reportBench(c, b, measured, page, busy)
 }
 
 // parseObjective parses --slo, and rejects conflicting rate flags.
-func (b *benchConfig) parseObjective() ([]bench.Threshold, error) {
-	slo, err := bench.ParseThresholds(b.slo)
+func (b *benchConfig) parseObjective() ([]report.Threshold, error) {
+	slo, err := report.ParseThresholds(b.slo)
 	switch {
 	case err != nil:
 		return nil, cli.UsageErrorf("--slo: %w", err)
@@ -306,7 +307,7 @@ var errBusy = errors.New("this machine is too busy to benchmark: baseline gRPC l
 
 // explainBusy detects an overloaded machine, on which both the server and a no-op handler have a
 // median latency of at least a millisecond. It then adds a note to the report, and returns errBusy.
-func explainBusy(r *bench.Report, measureEmpty func() (*bench.Report, error)) error {
+func explainBusy(r *report.Report, measureEmpty func() (*report.Report, error)) error {
 	const limit = 1000 // median latency, in microseconds
 	if server, _, _ := r.Spread("p50"); server.Median < limit {
 		return nil
@@ -325,8 +326,8 @@ func explainBusy(r *bench.Report, measureEmpty func() (*bench.Report, error)) er
 
 // runWithProgress runs a benchmark with progress and messages, and converts errors to exit codes.
 func runWithProgress(
-	ctx context.Context, c *cli.Context, b *benchConfig, slo []bench.Threshold,
-) (r *bench.Report, err error) {
+	ctx context.Context, c *cli.Context, b *benchConfig, slo []report.Threshold,
+) (r *report.Report, err error) {
 	// Tune the load generator's GC, whose pauses would be measured as server latency.
 	if b.Scenario == bench.ScenarioFleet {
 		defer setFleetGC()()
@@ -334,16 +335,16 @@ func runWithProgress(
 		defer cli.SetMinHeap(cli.MinHeapGrowth)()
 	}
 
-	style := bench.PlainProgress
+	style := report.PlainProgress
 	switch {
 	case b.noProgress:
-		style = bench.NoProgress
+		style = report.NoProgress
 	case c.OnTerminal():
-		style = bench.LiveProgress
+		style = report.LiveProgress
 	case b.findMax: // each trial prints its own message
-		style = bench.NoProgress
+		style = report.NoProgress
 	}
-	progress := bench.NewProgress(c.Stderr, style, func() int {
+	progress := report.NewProgress(c.Stderr, style, func() int {
 		if file, ok := c.Stderr.(*os.File); ok {
 			if width, _, err := term.GetSize(int(file.Fd())); err == nil {
 				return width
@@ -353,7 +354,7 @@ func runWithProgress(
 	})
 
 	var mu sync.Mutex // guards progress
-	b.Observe = func(m bench.Moment, left time.Duration) {
+	b.Observe = func(m report.Moment, left time.Duration) {
 		mu.Lock()
 		defer mu.Unlock()
 		progress.Show(m, left)
@@ -369,7 +370,7 @@ func runWithProgress(
 
 	run := bench.Run
 	if b.findMax {
-		run = func(ctx context.Context, o bench.Options) (*bench.Report, error) {
+		run = func(ctx context.Context, o bench.Options) (*report.Report, error) {
 			return bench.FindMax(ctx, o, slo)
 		}
 	}
@@ -400,11 +401,11 @@ var errUnmeasured = &cli.ExitError{
 // reportBench prints the report, and also writes it as HTML to page, if that isn't nil. It attempts
 // both even if one fails. The returned error determines the exit code.
 func reportBench(
-	c *cli.Context, b *benchConfig, r *bench.Report, page *atomicfile.File, busy error,
+	c *cli.Context, b *benchConfig, r *report.Report, page *atomicfile.File, busy error,
 ) error {
-	err := bench.Write(c.Stdout, b.format, r)
+	err := report.Write(c.Stdout, b.format, r)
 	if page != nil {
-		if fault := bench.WriteHTML(page, r); fault != nil {
+		if fault := report.WriteHTML(page, r); fault != nil {
 			err = errors.Join(err, fmt.Errorf("--html: %w", fault))
 		} else {
 			err = errors.Join(err, page.Commit())
@@ -430,7 +431,7 @@ func reportBench(
 }
 
 // warnOfFailedRequests points out failed requests, which don't change the exit code by default.
-func warnOfFailedRequests(c *cli.Context, r *bench.Report) {
+func warnOfFailedRequests(c *cli.Context, r *report.Report) {
 	var failed, requests uint64
 	for i := range r.Runs {
 		failed += r.Runs[i].Errors

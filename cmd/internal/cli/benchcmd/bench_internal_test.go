@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/consentd/consentd/bench"
+	"github.com/consentd/consentd/bench/report"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
@@ -69,7 +70,8 @@ func TestBenchVerdictDuration(t *testing.T) {
 
 func TestInterruptedVerdict(t *testing.T) {
 	t.Parallel()
-	out := &benchVerdict{isInterrupted: true, Verdicts: []bench.Verdict{{Threshold: "added-p99<1ms"}}}
+	verdicts := []report.Verdict{{Threshold: "added-p99<1ms"}}
+	out := &benchVerdict{isInterrupted: true, Verdicts: verdicts}
 	var text strings.Builder
 	out.write(&text, defaultLoad)
 	if got := text.String(); got != "UNDECIDED: the test was interrupted\n" {
@@ -80,13 +82,13 @@ func TestInterruptedVerdict(t *testing.T) {
 func TestVerdictNamesTheNetwork(t *testing.T) {
 	t.Parallel()
 	for transport, want := range map[string]bool{"tcp": true, "tls": true, "unix": false} {
-		run := bench.Result{Extra: []bench.Figure{
+		run := report.Result{Extra: []report.Figure{
 			{Name: "added-p50", Value: 600}, {Name: "added-p99", Value: 1300},
 			{Name: "round-trip", Value: 540},
 		}}
-		r := &bench.Report{
-			Settings: bench.Settings{Transport: transport},
-			Runs:     []bench.Result{run, run, run, run, run},
+		r := &report.Report{
+			Settings: report.Settings{Transport: transport},
+			Runs:     []report.Result{run, run, run, run, run},
 		}
 
 		var text strings.Builder
@@ -122,11 +124,11 @@ func TestVerdictOutput(t *testing.T) {
 		{"noise and errors", fast, unsteady, "errors=0", "FAIL: some requests"},
 		{"noise and a wrong answer", fast, unsteady, "wrong=0", "FAIL: some requests"},
 	} {
-		r := &bench.Report{
-			Verdicts: []bench.Verdict{{Threshold: test.missed, Met: test.missed == ""}},
+		r := &report.Report{
+			Verdicts: []report.Verdict{{Threshold: test.missed, Met: test.missed == ""}},
 		}
 		for turn := range test.p99 {
-			r.Runs = append(r.Runs, bench.Result{Extra: []bench.Figure{
+			r.Runs = append(r.Runs, report.Result{Extra: []report.Figure{
 				{Name: "added-p50", Value: test.p50[turn]},
 				{Name: "added-p99", Value: test.p99[turn]},
 				{Name: "overall-p99", Value: 3000 + 100*float64(turn)},
@@ -160,14 +162,14 @@ func TestVerdictOnOverloadedMachine(t *testing.T) {
 		{2500, "wrong=0", "FAIL"},
 		{200, "", "PASS"},
 	} {
-		turn := bench.Result{Extra: []bench.Figure{
+		turn := report.Result{Extra: []report.Figure{
 			{Name: "empty-p50", Value: 3600},
 			{Name: "added-p50", Value: test.added},
 			{Name: "added-p99", Value: test.added},
 		}}
-		r := &bench.Report{
-			Runs:     []bench.Result{turn, turn, turn, turn, turn},
-			Verdicts: []bench.Verdict{{Threshold: test.missed, Met: test.missed == ""}},
+		r := &report.Report{
+			Runs:     []report.Result{turn, turn, turn, turn, turn},
+			Verdicts: []report.Verdict{{Threshold: test.missed, Met: test.missed == ""}},
 		}
 
 		if got := newVerdict("s", r, defaultLoad.limit).headline(); !strings.HasPrefix(got, test.want) {
@@ -203,9 +205,9 @@ func TestVerdictTurns(t *testing.T) {
 // meaningless. The no-op handler is measured only if the server is slow.
 func TestBusyMachine(t *testing.T) {
 	t.Parallel()
-	reportOf := func(p50 float64) *bench.Report {
-		latency := bench.Latency{P50: p50, P99: 2 * p50, Max: 3 * p50}
-		return &bench.Report{Runs: []bench.Result{{Seconds: 10, Rate: 100, Latency: latency}}}
+	reportOf := func(p50 float64) *report.Report {
+		latency := report.Latency{P50: p50, P99: 2 * p50, Max: 3 * p50}
+		return &report.Report{Runs: []report.Result{{Seconds: 10, Rate: 100, Latency: latency}}}
 	}
 	for _, test := range []struct {
 		name          string
@@ -217,7 +219,7 @@ func TestBusyMachine(t *testing.T) {
 		{"both are fast", 300, 0, false},
 	} {
 		r, measured := reportOf(test.server), false
-		err := explainBusy(r, func() (*bench.Report, error) {
+		err := explainBusy(r, func() (*report.Report, error) {
 			measured = true
 			return reportOf(test.empty), nil
 		})
@@ -234,10 +236,10 @@ func TestBenchVerdictRate(t *testing.T) {
 	t.Parallel()
 	load := defaultLoad
 	for rate, want := range map[float64]bool{391: false, 480: false, 486: true, 490: true} {
-		r := &bench.Report{Runs: []bench.Result{{
+		r := &report.Report{Runs: []report.Result{{
 			Seconds: 20, Rate: rate, Requests: 20 * 490, Checked: 9000,
-			Latency: bench.Latency{P50: 100, P99: 900, Max: 1000},
-			Extra:   []bench.Figure{{Name: "added-p50"}, {Name: "added-p99"}},
+			Latency: report.Latency{P50: 100, P99: 900, Max: 1000},
+			Extra:   []report.Figure{{Name: "added-p50"}, {Name: "added-p99"}},
 		}}}
 		if err := load.judge(r); err != nil || r.Met() != want {
 			t.Errorf("judge(%.0f of 490 requests/s) = %v, Met() = %t, want nil, %t; verdicts: %+v",
@@ -266,7 +268,7 @@ func TestWarnOfFailedRequests(t *testing.T) {
 	for failed, want := range map[uint64]string{0: "", 3: "WARNING: 3 of 20 requests failed"} {
 		var stderr bytes.Buffer
 		warnOfFailedRequests(&cli.Context{Process: cli.Process{Stderr: &stderr}},
-			&bench.Report{Runs: []bench.Result{{Requests: 10}, {Requests: 10, Errors: failed}}})
+			&report.Report{Runs: []report.Result{{Requests: 10}, {Requests: 10, Errors: failed}}})
 		if got, _, _ := strings.Cut(stderr.String(), "."); got != want {
 			t.Errorf("warnOfFailedRequests(%d errors) = %q, want %q", failed, got, want)
 		}

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/consentd/consentd/bench"
+	"github.com/consentd/consentd/bench/report"
 	"github.com/consentd/consentd/cmd/internal/cli"
-	command "github.com/consentd/consentd/cmd/internal/cli/benchcmd"
+	"github.com/consentd/consentd/cmd/internal/cli/benchcmd"
 	"github.com/consentd/consentd/cmd/internal/cli/root"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
@@ -20,7 +20,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	command.NewRoot = root.NewCommand
+	benchcmd.NewRoot = root.NewCommand
 	clitest.Main(m, root.Main, root.Run)
 }
 
@@ -46,9 +46,9 @@ func shortRun(args ...string) []string {
 	)
 }
 
-func readReport(t *testing.T, got clitest.Result) *bench.Report {
+func readReport(t *testing.T, got clitest.Result) *report.Report {
 	t.Helper()
-	r, err := bench.ReadReport(strings.NewReader(got.Stdout))
+	r, err := report.ReadReport(strings.NewReader(got.Stdout))
 	if err != nil {
 		t.Fatalf("ReadReport(): %v (exit code %d, stderr %q)", err, got.Code, got.Stderr)
 	}
@@ -219,7 +219,7 @@ func TestBenchInterrupted(t *testing.T) {
 	if took := time.Since(interrupted); took > 2*time.Minute {
 		t.Errorf("bench exited %s after SIGINT, want at most 2m", took)
 	}
-	r, err := bench.ReadReport(&stdout)
+	r, err := report.ReadReport(&stdout)
 	if err != nil || !r.Interrupted || len(r.Runs) != 1 {
 		t.Errorf("ReadReport() = %+v, %v, want an interrupted report with 1 run", r, err)
 	}
@@ -248,13 +248,13 @@ func (w *phraseWriter) Write(p []byte) (int, error) {
 func TestBenchCompare(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	write := func(name string, change func(*bench.Report)) string {
-		r := &bench.Report{Schema: bench.Schema,
-			Settings: bench.Settings{Scenario: "check", Loop: "open", Rate: 100},
-			Runs: []bench.Result{
+	write := func(name string, change func(*report.Report)) string {
+		r := &report.Report{Schema: report.Schema,
+			Settings: report.Settings{Scenario: "check", Loop: "open", Rate: 100},
+			Runs: []report.Result{
 				{
 					Seconds: 1, Rate: 100, Offered: 100, Requests: 100,
-					Latency: bench.Latency{P50: 100, P99: 1000, Max: 2000},
+					Latency: report.Latency{P50: 100, P99: 1000, Max: 2000},
 				},
 			}}
 		change(r)
@@ -264,17 +264,17 @@ func TestBenchCompare(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer file.Close()
-		if err := bench.WriteJSON(file, r); err != nil {
+		if err := report.WriteJSON(file, r); err != nil {
 			t.Fatal(err)
 		}
 		return path
 	}
-	before := write("old.json", func(*bench.Report) {})
-	slower := write("slower.json", func(r *bench.Report) { r.Runs[0].Latency.P99 = 2000 })
-	fleet := write("fleet.json", func(r *bench.Report) {
+	before := write("old.json", func(*report.Report) {})
+	slower := write("slower.json", func(r *report.Report) { r.Runs[0].Latency.P99 = 2000 })
+	fleet := write("fleet.json", func(r *report.Report) {
 		r.Settings.Caches, r.Settings.WriteRate = 100, 10
 	})
-	other := write("other.json", func(r *bench.Report) { r.Settings.Scenario = "write" })
+	other := write("other.json", func(r *report.Report) { r.Settings.Scenario = "write" })
 	for _, test := range []struct {
 		name  string
 		args  []string
@@ -427,11 +427,11 @@ func TestBenchAfterRemove(t *testing.T) {
 	}
 
 	for range 3 {
-		report := run("--subjects", "50", "--rate", "100", "--duration", "100ms", "--no-progress",
+		stdout := run("--subjects", "50", "--rate", "100", "--duration", "100ms", "--no-progress",
 			"--require", "wrong=0")
-		if strings.Contains(report, "PermissionDenied") || !strings.Contains(report, "observe") {
+		if strings.Contains(stdout, "PermissionDenied") || !strings.Contains(stdout, "observe") {
 			t.Errorf("report = %q, want it to mention the observe role and not PermissionDenied",
-				report)
+				stdout)
 		}
 		run("--remove")
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/consentd/consentd/bench"
+	"github.com/consentd/consentd/bench/report"
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/lib/localserver"
@@ -279,8 +280,8 @@ func newBenchEmptyCommand(c *cli.Context) *cobra.Command {
 // handler, at o.Empty.
 func withBaselineServer(
 	ctx context.Context, o bench.Options,
-	measure func(context.Context, bench.Options) (*bench.Report, error),
-) (*bench.Report, error) {
+	measure func(context.Context, bench.Options) (*report.Report, error),
+) (*report.Report, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/consentd/consentd/bench"
+	"github.com/consentd/consentd/bench/report"
 	"github.com/consentd/consentd/cmd/internal/cli"
 )
 
@@ -108,9 +109,9 @@ type benchVerdict struct {
 	AddedP99Low  float64 `json:"added_p99_low_us"`
 	AddedP99High float64 `json:"added_p99_high_us"`
 	// OverallP99 is computed over all checks. The other percentiles are medians across runs.
-	OverallP99 float64         `json:"overall_p99_us"`
-	Verdicts   []bench.Verdict `json:"verdicts"`
-	Notes      []string        `json:"notes,omitempty"`
+	OverallP99 float64          `json:"overall_p99_us"`
+	Verdicts   []report.Verdict `json:"verdicts"`
+	Notes      []string         `json:"notes,omitempty"`
 	// RoundTrip is the time of a health check. It is omitted for a Unix socket.
 	RoundTrip float64 `json:"round_trip_us,omitempty"`
 	// Undecided explains an inconclusive result, and is otherwise empty.
@@ -203,7 +204,7 @@ func (l *benchLoad) turns() (pairs int, each time.Duration) {
 
 // judge evaluates all thresholds except latency. It compares the rate with the number of scheduled
 // requests, which differs from the target through rounding and random arrivals.
-func (l *benchLoad) judge(r *bench.Report) error {
+func (l *benchLoad) judge(r *report.Report) error {
 	due := make([]float64, len(r.Runs))
 	for i, run := range r.Runs {
 		due[i] = l.rate
@@ -212,7 +213,7 @@ func (l *benchLoad) judge(r *bench.Report) error {
 		}
 	}
 	slices.Sort(due)
-	required, err := bench.ParseThresholds(fmt.Sprintf(
+	required, err := report.ParseThresholds(fmt.Sprintf(
 		"%s,rate>=%.0f", l.require, math.Floor(l.answered*due[len(due)/2]),
 	))
 	if err != nil {
@@ -223,7 +224,7 @@ func (l *benchLoad) judge(r *bench.Report) error {
 }
 
 // newVerdict computes the verdict from an evaluated report and the limit on added latency.
-func newVerdict(name string, r *bench.Report, limit time.Duration) *benchVerdict {
+func newVerdict(name string, r *report.Report, limit time.Duration) *benchVerdict {
 	median := func(figure string) float64 {
 		spread, _, _ := r.Spread(figure)
 		return spread.Median
@@ -260,9 +261,9 @@ func newVerdict(name string, r *bench.Report, limit time.Duration) *benchVerdict
 	}
 
 	micros := float64(limit.Microseconds())
-	judge := func(figure string, e estimate) []bench.Verdict {
+	judge := func(figure string, e estimate) []report.Verdict {
 		threshold := fmt.Sprintf("%s<%s", figure, limit)
-		return []bench.Verdict{{Threshold: threshold, Got: e.value, Met: e.value < micros}}
+		return []report.Verdict{{Threshold: threshold, Got: e.value, Met: e.value < micros}}
 	}
 	v.Verdicts = slices.Concat(
 		judge("added-p99", added.p99), r.Verdicts, judge("added-p50", added.p50))
@@ -287,7 +288,7 @@ func newVerdict(name string, r *bench.Report, limit time.Duration) *benchVerdict
 }
 
 // valuesOf returns a scenario's metric for each run that has it.
-func valuesOf(r *bench.Report, figure string) (values []float64) {
+func valuesOf(r *report.Report, figure string) (values []float64) {
 	for _, run := range r.Runs {
 		for _, f := range run.Extra {
 			if f.Name == figure {
@@ -394,7 +395,7 @@ code is 1 if all limits are met.`,
   consentd bench compare old.json new.json --max-regress p50=5%,p99=10%`,
 		Args: cli.ExactArgs(2, "expected two reports: OLD and NEW"),
 		RunE: c.WrapRun(func(_ *cobra.Command, args []string) error {
-			allowed, err := bench.ParseRegress(limits)
+			allowed, err := report.ParseRegress(limits)
 			if err != nil {
 				return cli.UsageErrorf("--max-regress: %w", err)
 			}
@@ -408,7 +409,7 @@ code is 1 if all limits are met.`,
 				return err
 			}
 
-			comparison, err := bench.Compare(before, after, allowed)
+			comparison, err := report.Compare(before, after, allowed)
 			if err != nil {
 				return err
 			}
@@ -433,13 +434,13 @@ code is 1 if all limits are met.`,
 }
 
 // openReport reads a report that was written with -o json.
-func openReport(path string) (*bench.Report, error) {
+func openReport(path string) (*report.Report, error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer file.Close() //nolint:errcheck // read-only
-	r, err := bench.ReadReport(file)
+	r, err := report.ReadReport(file)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/listaudit"
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -111,7 +112,7 @@ func runWatch(
 		return c.DescribePermissionError(ctx, err, permission)
 	}
 
-	near, err := client.NewNearCache(client.NearOptions{
+	near, err := client.NewNearCache(nearcache.Options{
 		Conn:     server.Conn(),
 		MaxBytes: watchCacheBytes,
 		Tenants:  []string{c.NamedTenant()},

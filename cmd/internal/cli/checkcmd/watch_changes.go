@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/subjectid"
@@ -22,7 +23,7 @@ import (
 // bytes per subject, plus the id and its aliases.
 type watcher struct {
 	server     *client.Client
-	near       *client.NearCache
+	near       *nearcache.Cache
 	question   client.Segment
 	tenantName string
 	list       *watchList

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/client/consenttest"
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -169,7 +170,7 @@ func TestWatch(t *testing.T) {
 func TestWatchWithoutBuckets(t *testing.T) {
 	t.Parallel()
 	s := consenttest.Start(t, watchPolicy)
-	near, err := client.NewNearCache(client.NearOptions{Conn: s.Conn(), MaxBytes: watchCacheBytes})
+	near, err := client.NewNearCache(nearcache.Options{Conn: s.Conn(), MaxBytes: watchCacheBytes})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/daemon"
@@ -90,7 +91,7 @@ const (
 type sidecar struct {
 	daemon.Endpoints
 	config *sidecarConfig
-	near   *client.NearCache
+	near   *nearcache.Cache
 	sizer  cacheSizer
 	probe  *strictProbe
 }
@@ -131,7 +132,7 @@ func (s *sidecar) assembleAndRun(ctx context.Context, c *cli.Context) (err error
 	defer daemon.LimitHeap(os.DirFS("/"), s.sizer.heapLimit(), s.Log)()
 	defer cli.SetMinHeap(cli.MinHeapGrowth)()
 
-	s.near, err = client.NewNearCache(client.NearOptions{
+	s.near, err = client.NewNearCache(nearcache.Options{
 		Conn:         conn,
 		MaxBytes:     s.cacheSize(),
 		MaxStaleness: config.maxStaleness,
@@ -449,7 +450,7 @@ func (s *sidecarConfig) connect(v cli.Version, more ...grpc.DialOption) (*grpc.C
 // nearMetrics returns the metrics for a near cache that has applied all changes up to position.
 // Metrics that replicas also export use the same names. v is zero until freshness is first
 // confirmed.
-func nearMetrics(s client.NearStats, position uint64, v backend.View) []daemon.Metric {
+func nearMetrics(s nearcache.Stats, position uint64, v backend.View) []daemon.Metric {
 	age, isFresh := -time.Second, false
 	if !v.FreshAsOf.IsZero() {
 		age, isFresh = v.Age(time.Now())

@@ -1,38 +1,38 @@
-package bench_test
+package report_test
 
 import (
 	"fmt"
 	"os"
 
-	"github.com/consentd/consentd/bench"
+	"github.com/consentd/consentd/bench/report"
 )
 
 // measured returns a fixed report, so that the examples don't need to call Run.
-func measured(p99 float64) *bench.Report {
-	return &bench.Report{
-		Schema: bench.Schema,
-		Environment: bench.Environment{
+func measured(p99 float64) *report.Report {
+	return &report.Report{
+		Schema: report.Schema,
+		Environment: report.Environment{
 			Toolchain: "go1.26.8 linux/amd64", Processor: "Example 9000",
 		},
-		Settings: bench.Settings{
+		Settings: report.Settings{
 			Scenario: "check", Target: "unix:///run/consentd.sock", Transport: "unix",
 			Loop: "closed", Callers: 64, Seconds: 10,
 		},
-		Runs: []bench.Result{
+		Runs: []report.Result{
 			{
 				Seconds: 10, Rate: 50_000, Requests: 500_000,
-				Latency: bench.Latency{P50: 80, P90: 120, P99: p99, P999: 1_500, Max: 2_000},
+				Latency: report.Latency{P50: 80, P90: 120, P99: p99, P999: 1_500, Max: 2_000},
 			},
 		},
 	}
 }
 
 func ExampleWrite() {
-	report := measured(812)
-	if err := bench.Write(os.Stdout, "gobench", report); err != nil {
+	r := measured(812)
+	if err := report.Write(os.Stdout, "gobench", r); err != nil {
 		fmt.Println(err)
 	}
-	if err := bench.Write(os.Stdout, "yaml", report); err != nil {
+	if err := report.Write(os.Stdout, "yaml", r); err != nil {
 		fmt.Println(err)
 	}
 	// Output:
@@ -45,17 +45,17 @@ func ExampleWrite() {
 }
 
 func ExampleParseThresholds() {
-	thresholds, err := bench.ParseThresholds("p99<1ms,errors=0,cpu<5us")
+	thresholds, err := report.ParseThresholds("p99<1ms,errors=0,cpu<5us")
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	report := measured(812)
-	fmt.Println(report.Judge(thresholds))
-	for _, verdict := range report.Verdicts {
+	r := measured(812)
+	fmt.Println(r.Judge(thresholds))
+	for _, verdict := range r.Verdicts {
 		fmt.Printf("%s: %t %v %q\n", verdict.Threshold, verdict.Met, verdict.Got, verdict.Why)
 	}
-	_, err = bench.ParseThresholds("p99<1")
+	_, err = report.ParseThresholds("p99<1")
 	fmt.Println(err)
 	// Output:
 	// false
@@ -66,12 +66,12 @@ func ExampleParseThresholds() {
 }
 
 func ExampleCompare() {
-	limits, err := bench.ParseRegress("p99=5%,rate=3%")
+	limits, err := report.ParseRegress("p99=5%,rate=3%")
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	comparison, err := bench.Compare(measured(812), measured(1_020), limits)
+	comparison, err := report.Compare(measured(812), measured(1_020), limits)
 	if err != nil {
 		fmt.Println(err)
 		return
