@@ -14,5 +14,10 @@ lint:
 breaking:
   use:
     - FILE
+    - FIELD_NO_DELETE_UNLESS_NAME_RESERVED
+    - FIELD_NO_DELETE_UNLESS_NUMBER_RESERVED
+  except:
+    # A field may be deleted if its number and name are reserved.
+    - FIELD_NO_DELETE
   ignore:
     - proto/google

@@ -159,7 +159,7 @@ type Reply struct {
 	Age           time.Duration
 	Considered    Considered
 
-	StalenessBound time.Duration // 0 from older servers
+	StalenessBound time.Duration // 0 if the response has none
 }
 
 // Result is a CheckResult: an answer or an error status.
@@ -386,7 +386,7 @@ func (r *Result) readAnswer(from *fieldReader) {
 		case 6<<3 | bytesType:
 			r.CacheFor = fields.duration()
 		case 7<<3 | varintType:
-			// The field "allowed" is skipped, because older servers send only the decision.
+			// The field "allowed" is skipped, because it repeats the decision.
 			fields.varint()
 		case 8<<3 | bytesType:
 			fields.once()

@@ -593,8 +593,8 @@ type PutPolicyResponse struct {
 	Estimate *Estimate `protobuf:"bytes,9,opt,name=estimate,proto3" json:"estimate,omitempty"`
 	// Set if the policy has forget_after.
 	Retention *RetentionEffects `protobuf:"bytes,10,opt,name=retention,proto3" json:"retention,omitempty"`
-	// True if the counts cover every combination of subject_type and similar_goods. Older servers
-	// compare only the requested combination, and a business with similar goods.
+	// True if the counts cover every combination of subject_type and similar_goods. It is set
+	// whenever the response has counts.
 	AllParametersCompared bool `protobuf:"varint,11,opt,name=all_parameters_compared,json=allParametersCompared,proto3" json:"all_parameters_compared,omitempty"`
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
@@ -712,12 +712,6 @@ type RetentionEffects struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// An upper bound, because it includes ids that are kept for their history, such as a retraction.
 	DeletedSubjects int64 `protobuf:"varint,1,opt,name=deleted_subjects,json=deletedSubjects,proto3" json:"deleted_subjects,omitempty"`
-	// Always 0 after version 0.6.0, which counted the valid consents without an explicit time.
-	UntimedConsents int64 `protobuf:"varint,2,opt,name=untimed_consents,json=untimedConsents,proto3" json:"untimed_consents,omitempty"`
-	// Always 0 after version 0.6.0, which kept ids because of those consents.
-	HeldSubjects int64 `protobuf:"varint,3,opt,name=held_subjects,json=heldSubjects,proto3" json:"held_subjects,omitempty"`
-	// Never set after version 0.6.0, which returned when the last of those consents expires.
-	HeldUntil *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=held_until,json=heldUntil,proto3" json:"held_until,omitempty"`
 	// The number of ids that are kept despite having no event within forget_after, such as those with
 	// an objection.
 	KeptSubjects  int64 `protobuf:"varint,5,opt,name=kept_subjects,json=keptSubjects,proto3" json:"kept_subjects,omitempty"`
@@ -760,27 +754,6 @@ func (x *RetentionEffects) GetDeletedSubjects() int64 {
 		return x.DeletedSubjects
 	}
 	return 0
-}
-
-func (x *RetentionEffects) GetUntimedConsents() int64 {
-	if x != nil {
-		return x.UntimedConsents
-	}
-	return 0
-}
-
-func (x *RetentionEffects) GetHeldSubjects() int64 {
-	if x != nil {
-		return x.HeldSubjects
-	}
-	return 0
-}
-
-func (x *RetentionEffects) GetHeldUntil() *timestamppb.Timestamp {
-	if x != nil {
-		return x.HeldUntil
-	}
-	return nil
 }
 
 func (x *RetentionEffects) GetKeptSubjects() int64 {
@@ -1105,14 +1078,11 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\bestimate\x18\t \x01(\v2\x14.consent.v1.EstimateB\x03\xe0A\x03R\bestimate\x12?\n" +
 	"\tretention\x18\n" +
 	" \x01(\v2\x1c.consent.v1.RetentionEffectsB\x03\xe0A\x03R\tretention\x12;\n" +
-	"\x17all_parameters_compared\x18\v \x01(\bB\x03\xe0A\x03R\x15allParametersCompared\"\x86\x02\n" +
+	"\x17all_parameters_compared\x18\v \x01(\bB\x03\xe0A\x03R\x15allParametersCompared\"\xab\x01\n" +
 	"\x10RetentionEffects\x12.\n" +
-	"\x10deleted_subjects\x18\x01 \x01(\x03B\x03\xe0A\x03R\x0fdeletedSubjects\x12.\n" +
-	"\x10untimed_consents\x18\x02 \x01(\x03B\x03\xe0A\x03R\x0funtimedConsents\x12(\n" +
-	"\rheld_subjects\x18\x03 \x01(\x03B\x03\xe0A\x03R\fheldSubjects\x12>\n" +
-	"\n" +
-	"held_until\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\theldUntil\x12(\n" +
-	"\rkept_subjects\x18\x05 \x01(\x03B\x03\xe0A\x03R\fkeptSubjects\"\xa2\x01\n" +
+	"\x10deleted_subjects\x18\x01 \x01(\x03B\x03\xe0A\x03R\x0fdeletedSubjects\x12(\n" +
+	"\rkept_subjects\x18\x05 \x01(\x03B\x03\xe0A\x03R\fkeptSubjectsJ\x04\b\x02\x10\x03J\x04\b\x03\x10\x04J\x04\b\x04\x10\x05R\x10untimed_consentsR\rheld_subjectsR\n" +
+	"held_until\"\xa2\x01\n" +
 	"\x10GetPolicyRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1d\n" +
 	"\aversion\x18\x02 \x01(\x03B\x03\xe0A\x01R\aversion\x12&\n" +
@@ -1189,22 +1159,21 @@ var file_consent_v1_policy_service_proto_depIdxs = []int32{
 	5,  // 15: consent.v1.PutPolicyResponse.retitled:type_name -> consent.v1.Retitled
 	2,  // 16: consent.v1.PutPolicyResponse.estimate:type_name -> consent.v1.Estimate
 	7,  // 17: consent.v1.PutPolicyResponse.retention:type_name -> consent.v1.RetentionEffects
-	12, // 18: consent.v1.RetentionEffects.held_until:type_name -> google.protobuf.Timestamp
-	0,  // 19: consent.v1.GetPolicyResponse.policy:type_name -> consent.v1.Policy
-	13, // 20: consent.v1.GetPolicyResponse.opened:type_name -> consent.v1.PeopleCount
-	2,  // 21: consent.v1.GetPolicyResponse.estimate:type_name -> consent.v1.Estimate
-	0,  // 22: consent.v1.ListPoliciesResponse.policies:type_name -> consent.v1.Policy
-	3,  // 23: consent.v1.PolicyService.PutPolicy:input_type -> consent.v1.PutPolicyRequest
-	8,  // 24: consent.v1.PolicyService.GetPolicy:input_type -> consent.v1.GetPolicyRequest
-	10, // 25: consent.v1.PolicyService.ListPolicies:input_type -> consent.v1.ListPoliciesRequest
-	6,  // 26: consent.v1.PolicyService.PutPolicy:output_type -> consent.v1.PutPolicyResponse
-	9,  // 27: consent.v1.PolicyService.GetPolicy:output_type -> consent.v1.GetPolicyResponse
-	11, // 28: consent.v1.PolicyService.ListPolicies:output_type -> consent.v1.ListPoliciesResponse
-	26, // [26:29] is the sub-list for method output_type
-	23, // [23:26] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	0,  // 18: consent.v1.GetPolicyResponse.policy:type_name -> consent.v1.Policy
+	13, // 19: consent.v1.GetPolicyResponse.opened:type_name -> consent.v1.PeopleCount
+	2,  // 20: consent.v1.GetPolicyResponse.estimate:type_name -> consent.v1.Estimate
+	0,  // 21: consent.v1.ListPoliciesResponse.policies:type_name -> consent.v1.Policy
+	3,  // 22: consent.v1.PolicyService.PutPolicy:input_type -> consent.v1.PutPolicyRequest
+	8,  // 23: consent.v1.PolicyService.GetPolicy:input_type -> consent.v1.GetPolicyRequest
+	10, // 24: consent.v1.PolicyService.ListPolicies:input_type -> consent.v1.ListPoliciesRequest
+	6,  // 25: consent.v1.PolicyService.PutPolicy:output_type -> consent.v1.PutPolicyResponse
+	9,  // 26: consent.v1.PolicyService.GetPolicy:output_type -> consent.v1.GetPolicyResponse
+	11, // 27: consent.v1.PolicyService.ListPolicies:output_type -> consent.v1.ListPoliciesResponse
+	25, // [25:28] is the sub-list for method output_type
+	22, // [22:25] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_consent_v1_policy_service_proto_init() }

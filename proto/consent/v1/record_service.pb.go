@@ -411,8 +411,8 @@ type Comparison struct {
 	Subjects []*ComparedSubject     `protobuf:"bytes,1,rep,name=subjects,proto3" json:"subjects,omitempty"`
 	// The people for whom the write changes an answer to ALLOW.
 	Opened *PeopleCount `protobuf:"bytes,2,opt,name=opened,proto3" json:"opened,omitempty"`
-	// Every combination of subject_type and similar_goods was compared. Older servers leave this
-	// unset, and compare only the default and the widest check.
+	// Every combination of subject_type and similar_goods was compared. Treat a comparison without
+	// this field as incomplete.
 	AllChecksCompared bool `protobuf:"varint,3,opt,name=all_checks_compared,json=allChecksCompared,proto3" json:"all_checks_compared,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -849,8 +849,7 @@ type UncoveredName struct {
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// For an import: the numbers of the rows that contain the name.
 	Rows []uint64 `protobuf:"varint,3,rep,packed,name=rows,proto3" json:"rows,omitempty"`
-	// For a tenant: the cause and the remedy, to show to a developer. It is empty for other kinds,
-	// and from older servers.
+	// For a tenant: the cause and the remedy, to show to a developer. It is empty for other kinds.
 	Message       string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1697,7 +1696,7 @@ type ImportEventsResponse struct {
 	// The names in these rows that no policy declares, as in WriteEventsResponse.
 	Uncovered []*UncoveredName `protobuf:"bytes,4,rep,name=uncovered,proto3" json:"uncovered,omitempty"`
 	// The import's number, for UndoImport. 0 if the import can't be undone: with validate_only, on a
-	// nearly full disk, or if a replica is too old to support undo.
+	// nearly full disk, or during a restore.
 	Number        uint64 `protobuf:"varint,5,opt,name=number,proto3" json:"number,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1937,8 +1936,7 @@ type UndoImportResponse struct {
 	Revision      string `protobuf:"bytes,6,opt,name=revision,proto3" json:"revision,omitempty"`
 	// The answers in now_allowed and now_denied, by permission and reason.
 	Flips []*Flip `protobuf:"bytes,7,rep,name=flips,proto3" json:"flips,omitempty"`
-	// As in Comparison. Older servers count only the default check, omit linked ids, and return no
-	// flips.
+	// As in Comparison.
 	AllChecksCompared bool `protobuf:"varint,8,opt,name=all_checks_compared,json=allChecksCompared,proto3" json:"all_checks_compared,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache

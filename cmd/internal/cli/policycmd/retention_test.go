@@ -85,7 +85,7 @@ func TestApplyWithForgetAfter(t *testing.T) {
 	checkOutput(t, ads.apply(forgettingPolicy, "--dry-run"), cli.ExitDone,
 		"forget_after would delete 2 ids immediately", "forget_after keeps 1 old id")
 	checkOutput(t, ads.apply(forgettingPolicy, "--dry-run", "-o", "json"), cli.ExitDone,
-		`"deleted_subjects"`, `"untimed_consents"`, `"held_subjects"`, `"held_until"`)
+		`"deleted_subjects"`, `"kept_subjects"`)
 	checkOutput(t, ads.ask("check", "anna", "ads"), cli.ExitDenied, "REFUSED")
 
 	checkOutput(t, ads.apply(forgettingPolicy), cli.ExitDone,
