@@ -16,8 +16,6 @@ import (
 	"github.com/consentd/consentd/internal/test/clocktest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
-	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // jumpingClock is a fake clock that advances only when a test calls jump, so that responses don't
@@ -207,24 +205,9 @@ func TestExplainSetsAllowedField(t *testing.T) {
 	}
 }
 
-// TestBoundOfAnExplanation checks how the staleness bound is read from an Explain response. If an
-// older server omits the field, the bound is inferred from an answer without an upcoming change.
+// TestBoundOfAnExplanation checks how the staleness bound is read from an Explain response.
 func TestBoundOfAnExplanation(t *testing.T) {
-	explained := func(a *consentv1.Answer) *consentv1.Explanation {
-		return &consentv1.Explanation{Answer: a}
-	}
-	reply := &consentv1.ExplainResponse{Explanations: []*consentv1.Explanation{
-		explained(nil),
-		explained(&consentv1.Answer{
-			NextChange: timestamppb.Now(), CacheFor: durationpb.New(time.Millisecond),
-		}),
-		explained(&consentv1.Answer{CacheFor: durationpb.New(time.Second)}),
-	}}
-	if got := explainedState(reply).bound; got != time.Second {
-		t.Errorf("bound without staleness_bound_ms = %s, want 1s", got)
-	}
-
-	reply.StalenessBoundMs = wire.ToMillis(30 * time.Second)
+	reply := &consentv1.ExplainResponse{StalenessBoundMs: wire.ToMillis(30 * time.Second)}
 	if got := explainedState(reply).bound; got != 30*time.Second {
 		t.Errorf("bound with staleness_bound_ms = %s, want 30s", got)
 	}

@@ -26,8 +26,8 @@ import (
 // A client is pinned to the first cluster that it uses, until its process restarts. Another cluster
 // wouldn't have the existing opt-outs, and new opt-outs sent to it would be lost. A client can
 // reach one if an address was copied from a test environment, or a replica restarted without its
-// volume. A server is therefore used only after it has reported its cluster id, unless its version
-// doesn't support that.
+// volume. A server is therefore used only after it has reported its cluster id, or has responded
+// without one.
 //
 // The only exception is a development server, whose cluster id changes on every restart.
 const (
@@ -80,7 +80,7 @@ type identity struct {
 	clusterAnswer
 }
 
-// clusterAnswer holds a replica's identity headers. Older versions send none.
+// clusterAnswer holds a replica's identity headers. A missing header is empty.
 type clusterAnswer struct {
 	cluster        string
 	node, instance string // node is empty for a sidecar
@@ -124,7 +124,7 @@ func (p *clusterPinner) ask(r *replica, id *identity, isReady bool) {
 		p.mu.Lock()
 		isCurrent := p.connected[r] == id // false if a health change superseded this lookup
 		// With gRPC's health checks disabled, a starting replica appears ready. It has no cluster
-		// id yet, and must not be mistaken for an old version that never sends one.
+		// id yet, and must not be mistaken for a server that never sends one.
 		isStarting := p.chosen != "" && answer.cluster == "" && !answer.isServing
 		isAnswered := err == nil && !isStarting
 		if isCurrent && isAnswered {

@@ -183,7 +183,7 @@ func TestDialHasItsOwnTimeout(t *testing.T) {
 // TestDialHTTPPort checks that Dial returns a specific error when given the HTTP API's address.
 func TestDialHTTPPort(t *testing.T) {
 	t.Parallel()
-	web := httptest.NewUnstartedServer(http.NotFoundHandler()) // mimics older servers
+	web := httptest.NewUnstartedServer(http.NotFoundHandler())
 	web.Config.Protocols = new(http.Protocols)
 	web.Config.Protocols.SetUnencryptedHTTP2(true)
 	web.Start()

@@ -49,7 +49,7 @@ var (
 )
 
 // errOutdated is returned if the server ignored a request's aliases or signals, and may therefore
-// have missed an opt-out. First-release servers ignore both.
+// have missed an opt-out.
 var errOutdated = apierrors.WithText(consent.ErrUpgrade, "the server is too old to support "+
 	"aliases, privacy signals or point-in-time checks: upgrade the replicas and sidecars")
 
@@ -58,11 +58,10 @@ var errHTTPPort = apierrors.WithText(ErrUnimplemented, "this address has the HTT
 	"use the --listen address, not --http-listen")
 
 const (
-	// httpStatus is a substring of the error that gRPC reports on reaching an older server's HTTP
-	// port.
+	// httpStatus is a substring of the error that gRPC reports on reaching a plain HTTP server.
 	httpStatus = "unexpected HTTP status code"
-	// httpPort is a substring of the error that newer servers return if a gRPC health check reaches
-	// their HTTP port.
+	// httpPort is a substring of the error that consentd returns if a gRPC health check reaches
+	// its HTTP port.
 	httpPort = "this address has the HTTP API"
 )
 

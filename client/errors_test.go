@@ -366,7 +366,7 @@ func TestOtherClusterOfSidecar(t *testing.T) {
 		want     bool
 	}{
 		{"reworded", map[string]string{"other_cluster": "true"}, true},
-		{"a sidecar of 0.7.0: " + apierrors.OtherClusterRemedy, nil, true},
+		{"health check failed: " + apierrors.OtherClusterRemedy, nil, true},
 		{"stale for another reason", nil, false},
 	} {
 		s, err := status.New(codes.Unavailable, test.message).

@@ -55,8 +55,8 @@ const (
 	SignalGPC      = wire.SignalGPC
 )
 
-// consentQuestion converts q to the options that package consent needs for a decision.
-func (q *Question) consentQuestion() rules.Question {
+// ruleOptions converts q to the options that package rules needs for a decision.
+func (q *Question) ruleOptions() rules.Question {
 	return rules.Question{SubjectType: q.SubjectType, SimilarGoods: q.SimilarGoods}
 }
 

@@ -50,7 +50,7 @@ func (e *WriteError) Unwrap() []error {
 }
 
 // Write atomically writes 1 to 5,000 events for up to 1,000 ids of one tenant, and returns once
-// they are durable. Older servers may accept only 1,000 events.
+// they are durable.
 //
 // If WaitFor is EVERYWHERE, it also waits until no replica, sidecar or near cache can answer from
 // an older state. That wait lasts for the staleness bound, and is added to WithWriteTimeout, but

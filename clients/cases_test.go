@@ -110,7 +110,8 @@ func readCases(t *testing.T) ([]testCase, []byte) {
 func kindCases() (cases []json.RawMessage) {
 	for kind := event.Granted; kind.String() != "unknown"; kind++ {
 		var timed string
-		if (event.Event{Kind: kind}).MayAllow() && kind != event.Retracted { // retractions target an event
+		targetsEvent := kind == event.Retracted
+		if (event.Event{Kind: kind}).MayAllow() && !targetsEvent {
 			timed = `, "occurred_at": "now", "stamped": true`
 		}
 		cases = append(cases, fmt.Appendf(nil, `{

@@ -206,9 +206,8 @@ function whyIneffective(effect, answer) {
   if (!answer) return isSuperseded ? 'is superseded by a later opt-out or erasure' : '';
   if (answer.after.allowed === true) return '';
 
-  // Older servers don't send needs_confirmation.
   const reason = String(answer.after.reason).replace('REASON_', '');
-  const awaitsOptIn = answer.needs_confirmation === true || reason === 'UNCONFIRMED';
+  const awaitsOptIn = answer.needs_confirmation === true;
   return awaitsOptIn && !isSuperseded ? '' : `is still denied (${reason})`;
 }
 

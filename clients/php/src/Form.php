@@ -193,10 +193,8 @@ final class Form
             return '';
         }
 
-        // Older servers don't send needs_confirmation.
         $reason = str_replace('REASON_', '', (string) $answer['after']['reason']);
-        $awaitsOptIn = ($answer['needs_confirmation'] ?? false) === true
-            || $reason === 'UNCONFIRMED';
+        $awaitsOptIn = ($answer['needs_confirmation'] ?? false) === true;
         return $awaitsOptIn && !$isSuperseded ? '' : "is still denied ($reason)";
     }
 

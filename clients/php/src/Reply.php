@@ -81,7 +81,7 @@ final class Reply
     }
 
     /**
-     * Throws if a response has outlived the staleness bound. Older servers send no bound.
+     * Throws if a response has outlived the staleness bound, if it has one.
      *
      * @param float $sent the monotonic time of the request, in seconds
      */

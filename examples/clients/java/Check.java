@@ -74,7 +74,7 @@ public final class Check implements AutoCloseable {
     throw Status.UNAVAILABLE.withDescription("the answer is stale").asRuntimeException();
   }
 
-  /** A response that was delayed may lack a withdrawal. Older servers send no bound. */
+  /** A response that was delayed may lack a withdrawal. */
   private static boolean isFresh(CheckResponse response, long sentAt) {
     Duration age = Duration.ofSeconds(response.getAge().getSeconds(), response.getAge().getNanos())
         .plusNanos(System.nanoTime() - sentAt);

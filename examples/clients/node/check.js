@@ -56,7 +56,7 @@ async function check(client, headers, subject, permission) {
   const { results, age, stalenessBoundMs } =
     await promisify(client.check).call(client, request, headers, options);
 
-  // A response that was delayed may lack a withdrawal. Older servers send no bound.
+  // A response that was delayed may lack a withdrawal.
   const ageMs = (age ? age.seconds * 1e3 + age.nanos / 1e6 : 0) + performance.now() - sentAt;
   if (stalenessBoundMs > 0 && ageMs >= stalenessBoundMs) {
     throw new Error('the answer is stale: try again');

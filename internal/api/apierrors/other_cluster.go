@@ -45,6 +45,6 @@ func IsOtherCluster(err error) bool {
 		return true
 	}
 
-	// Sidecars of 0.7.0 send no OtherClusterKey, and gRPC reduces a failed health check to its text.
+	// The text is the only clue after a failed health check, because gRPC drops its details.
 	return err != nil && strings.Contains(err.Error(), OtherClusterRemedy)
 }

@@ -6,7 +6,7 @@
 // A direct connection is an extension of one gRPC stream:
 //
 //  1. The client opens the stream with the header consentd-direct. On a Unix socket without TLS,
-//     the server returns a random key in the same header. An older server ignores the header.
+//     the server returns a random key in the same header.
 //  2. The client connects to the same socket again, and sends the preface and the key. The server
 //     repeats the preface.
 //  3. Both ends send messages of StreamCheck, each after its length in four big-endian bytes.
@@ -14,10 +14,9 @@
 // The connection inherits the stream's credentials and lifetime, so it needs no authentication,
 // status or health check of its own.
 //
-// If the response also has the header consentd-direct-lists, the client may connect with a second
-// preface. That connection carries complete CheckSegment calls, one at a time. A request consists
-// of a timeout, a segment and one chunk. A response consists of a google.rpc.Status and, if that is
-// OK, the answers.
+// The client may also connect with a second preface. That connection carries complete CheckSegment
+// calls, one at a time. A request consists of a timeout, a segment and one chunk. A response
+// consists of a google.rpc.Status and, if that is OK, the answers.
 package direct
 
 import (

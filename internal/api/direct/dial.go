@@ -15,9 +15,9 @@ const (
 	// preface is sent at the start of a direct connection. Its first byte distinguishes it from
 	// HTTP/2 and TLS.
 	preface = "consentd direct 1\n"
-	// listsHeader is returned with the key if the server accepts listsPreface, which is as long as
-	// preface. Servers before 0.9.0 don't.
-	listsHeader  = "consentd-direct-lists"
+	// listsHeader is returned with the key. Without it, the SDK of 0.12.0 sends lists over gRPC.
+	listsHeader = "consentd-direct-lists"
+	// listsPreface starts a connection for lists. It is as long as preface.
 	listsPreface = "consentd direct L\n"
 	// keyBytes is the length of a key, which is 128 random bits in hexadecimal.
 	keyBytes = 32

@@ -9,7 +9,6 @@ import (
 
 	statuspb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
@@ -39,14 +38,10 @@ type Lists struct {
 	idle []*Conn
 }
 
-// NewLists returns an empty pool, or nil unless a stream's response headers offer connections for
-// lists. They are closed when the stream's context ends. spawn starts a goroutine.
-func NewLists(ctx context.Context, path string, headers metadata.MD, spawn func(func())) *Lists {
-	if headers[listsHeader] == nil {
-		return nil
-	}
-
-	greeting := listsPreface + Key(headers)
+// NewLists returns an empty pool for the stream with the given key. Its connections are closed when
+// the stream's context ends. spawn starts a goroutine.
+func NewLists(ctx context.Context, path, key string, spawn func(func())) *Lists {
+	greeting := listsPreface + key
 	return &Lists{dial: func() (*Conn, error) { return dial(ctx, path, greeting) }, spawn: spawn}
 }
 

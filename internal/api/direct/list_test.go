@@ -14,7 +14,6 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -92,12 +91,6 @@ func TestFailedDialsAreLimited(t *testing.T) {
 	}
 	if dials != maxListConns {
 		t.Errorf("dials = %d, want %d", dials, maxListConns)
-	}
-}
-
-func TestOlderServerOffersNoLists(t *testing.T) {
-	if l := NewLists(t.Context(), "s", metadata.Pairs(header, newKey()), nil); l != nil {
-		t.Errorf("NewLists(only a key) = %+v, want nil", l)
 	}
 }
 

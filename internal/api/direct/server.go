@@ -28,7 +28,7 @@ type Server struct {
 	// Call invokes StreamCheck through the server's interceptors.
 	Call func(*grpc.StreamServerInfo, grpc.ServerStream) error
 	// CallList does the same for CheckSegment, and ListCodec decodes its requests. If CallList is
-	// nil, the server offers no connections for lists.
+	// nil, the server rejects connections for lists.
 	CallList  func(grpc.ServerStream) error
 	ListCodec encoding.CodecV2
 	// Go starts the goroutine that serves a connection.
@@ -52,10 +52,7 @@ func (s *Server) Intercept(next grpc.StreamServerInterceptor) grpc.StreamServerI
 			defer s.streams.Delete(key)
 
 			// Send the headers now, because a client that only filters lists never sends a check.
-			offer := metadata.Pairs(header, key)
-			if s.CallList != nil {
-				offer.Set(listsHeader, "1")
-			}
+			offer := metadata.Pairs(header, key, listsHeader, "1")
 			_ = stream.SendHeader(offer) // an error surfaces on the first read
 		}
 		return next(service, stream, info, handler)

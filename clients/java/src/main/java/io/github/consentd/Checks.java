@@ -60,7 +60,7 @@ final class Checks {
 
   /** Rejects a response that outlived the staleness bound, for example during a GC pause. */
   static void requireFresh(Json response, long sentAt) {
-    long boundMillis = response.get("staleness_bound_ms").integer(); // 0 from older servers
+    long boundMillis = response.get("staleness_bound_ms").integer(); // 0 if it is missing
     long age = response.get("age").nanos() + System.nanoTime() - sentAt;
     if (boundMillis > 0 && age > TimeUnit.MILLISECONDS.toNanos(boundMillis)) {
       throw new ConsentdException("STALE",

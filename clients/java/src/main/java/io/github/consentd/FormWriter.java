@@ -174,8 +174,7 @@ final class FormWriter {
       return isSuperseded ? "is superseded by a later opt-out or erasure" : "";
     }
 
-    boolean awaitsConfirmation =
-        compared.get("needs_confirmation").is(true) || after.get("reason").is("REASON_UNCONFIRMED");
+    boolean awaitsConfirmation = compared.get("needs_confirmation").is(true);
     if (after.get("allowed").is(true) || awaitsConfirmation && !isSuperseded) {
       return "";
     }
