@@ -14,7 +14,8 @@ import (
 	"github.com/consentd/consentd/internal/store"
 )
 
-// This file depends on the position of pseudonyms in the ledger's encoding: see store/ledger.go.
+// This file depends on the position of pseudonyms in the ledger's encoding: see
+// internal/store/ledger.go.
 // The bench/scale tests detect a mismatch, because they load the result into a replica, which
 // verifies each record's checksum.
 

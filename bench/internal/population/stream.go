@@ -13,7 +13,7 @@ import (
 	"github.com/consentd/consentd/internal/store"
 )
 
-// streamMagic begins a snapshot stream. store/snapshot.go describes the format.
+// streamMagic begins a snapshot stream. internal/store/snapshot.go describes the format.
 const streamMagic = "consentd snapshot 2\n"
 
 // pair is a ledger key-value pair.

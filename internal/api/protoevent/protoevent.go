@@ -1,4 +1,4 @@
-// Package protoevent converts between protobuf events and consent.Event, without validation. Both
+// Package protoevent converts between protobuf events and [event.Event], without validation. Both
 // servers and clients use it.
 package protoevent
 
@@ -120,7 +120,7 @@ func Date(text *string) *event.Date {
 }
 
 // Time converts a timestamp, and returns zero only for nil. An out-of-range timestamp maps to an
-// invalid consent.Time. Package consent decides whether to reject that, and never rejects a
+// invalid consent.Time. Package event decides whether to reject that, and never rejects a
 // blocking event for its date: see Event.WithPlausibleTime.
 func Time(t *timestamppb.Timestamp) consent.Time {
 	const firstSecond, lastSecond = -62135596800, 253402300799 // years 1 to 9999
