@@ -3,11 +3,25 @@
 package answerdiff
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
+
+// ErrOldServer is returned when a server compared only some of the checks.
+var ErrOldServer = errors.New("the server is too old to compare the answers of all checks: " +
+	"upgrade the replicas")
+
+// RequireAllChecks returns ErrOldServer if a comparison omits checks, because a preview could then
+// miss an overridden opt-out. It accepts nil, which means that nothing was compared.
+func RequireAllChecks(c *consentv1.Comparison) error {
+	if c != nil && !c.GetAllChecksCompared() {
+		return ErrOldServer
+	}
+	return nil
+}
 
 // Gains reports whether the write turns any check of the permission from DENY to ALLOW.
 func Gains(a *consentv1.ComparedAnswer) bool {
