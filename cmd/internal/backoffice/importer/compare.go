@@ -165,6 +165,9 @@ func (c *comparison) ask(ctx context.Context) error {
 	if err != nil && !errors.Is(err, client.ErrInvalid) {
 		return err
 	}
+	if err := answerdiff.RequireAllChecks(reply.GetComparison()); err != nil {
+		return err
+	}
 	c.incomplete = c.incomplete || reply.GetComparison() == nil
 
 	c.batches++
