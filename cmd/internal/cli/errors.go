@@ -108,7 +108,6 @@ func (c *Context) ErrorText(err error) (text string, invalid bool) {
 }
 
 // omitsTenant reports whether an error depends on the tenant, but its message doesn't name it.
-// Older servers never name it.
 func omitsTenant(reason, message string) bool {
 	dependsOnTenant := reason == "UNKNOWN_TENANT" || reason == "UNKNOWN_VERSION"
 	return dependsOnTenant && !strings.Contains(message, `tenant "`)

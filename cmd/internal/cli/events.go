@@ -63,7 +63,8 @@ func EventDetails(recorded *consentv1.RecordedEvent) string {
 		}
 		details = Object{{"objection", objection}}
 	case consentv1.EventKind_EVENT_KIND_LINKED:
-		words = []string{"linked with " + wording.CountOf(uint64(recorded.GetLinkedIds()), "other id")}
+		others := wording.CountOf(uint64(recorded.GetLinkedIds()), "other id")
+		words = []string{"linked with " + others}
 	}
 
 	if at := event.GetGrantAt(); at != nil {
@@ -102,7 +103,7 @@ func EventDetails(recorded *consentv1.RecordedEvent) string {
 	return strings.Join(words, " ")
 }
 
-// NamedEvent returns an event's REVISION/POSITION. Older servers send no position.
+// NamedEvent returns an event's REVISION/POSITION, or only the revision if position is nil.
 func NamedEvent(revision string, position *uint32) string {
 	if position == nil {
 		return revision

@@ -2,9 +2,13 @@ package cli
 
 import (
 	"context"
+	"time"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
+
+// countTimeout is the timeout for counting the ids of a whole tenant.
+const countTimeout = 10 * time.Minute
 
 // Purge is a prepared request to delete a tenant completely.
 type Purge struct {
@@ -14,7 +18,7 @@ type Purge struct {
 }
 
 // PreparePurge counts a tenant's ids without deleting anything. It fails if the caller isn't
-// authorized to purge, or a replica is too old.
+// authorized to purge.
 func (c *Context) PreparePurge(ctx context.Context, tenant string) (Purge, error) {
 	request := &consentv1.PurgeTenantRequest{Tenant: tenant, ValidateOnly: true}
 	var reply *consentv1.PurgeTenantResponse

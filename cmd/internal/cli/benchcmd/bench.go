@@ -639,9 +639,9 @@ func removeFromTenant(ctx context.Context, c *cli.Context) error {
 	}
 
 	purge, err := c.PreparePurge(ctx, tenant)
-	if lacksPurge(err) {
-		c.Messagef("unable to purge the tenant (requires the operate role and up-to-date " +
-			"replicas). Falling back to erasure, which doesn't free memory")
+	if cli.IsDenied(err) {
+		c.Messagef("unable to purge the tenant (requires the operate role). Falling back to " +
+			"erasure, which doesn't free memory")
 		return eraseDataset(ctx, c)
 	}
 	if err != nil {
@@ -664,14 +664,7 @@ func eraseDataset(ctx context.Context, c *cli.Context) error {
 }
 
 func printRemoved(c *cli.Context, ids uint64) error {
-	_, err := fmt.Fprintf(c.Stdout, "erased %s of tenant %s\n", wording.CountOf(ids, "id"), c.Tenant())
+	erased := wording.CountOf(ids, "id")
+	_, err := fmt.Fprintf(c.Stdout, "erased %s of tenant %s\n", erased, c.Tenant())
 	return err
-}
-
-// lacksPurge reports whether err means that the caller isn't authorized to purge, or that a replica
-// is too old to support purging.
-func lacksPurge(err error) bool {
-	refusal := status.Convert(err)
-	return refusal.Code() == codes.PermissionDenied || refusal.Code() == codes.Unimplemented ||
-		cli.ReasonOf(refusal.Proto()) == "UPGRADE_REPLICAS"
 }

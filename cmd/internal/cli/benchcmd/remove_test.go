@@ -114,7 +114,7 @@ func benchPolicy(t *testing.T, addr, tenant string) *consentv1.Policy {
 	return reply.GetPolicy()
 }
 
-// serverWithoutPurge fakes an older server that doesn't implement PurgeTenant.
+// serverWithoutPurge fakes a server that doesn't authorize the caller to purge.
 type serverWithoutPurge struct {
 	consentv1.UnimplementedClusterServiceServer
 	consentv1.UnimplementedPolicyServiceServer
@@ -131,24 +131,30 @@ func (s *serverWithoutPurge) GetPolicy(
 	return &consentv1.GetPolicyResponse{Policy: s.policy}, nil
 }
 
+func (s *serverWithoutPurge) PurgeTenant(
+	context.Context, *consentv1.PurgeTenantRequest,
+) (*consentv1.PurgeTenantResponse, error) {
+	return nil, status.Error(codes.PermissionDenied, "the operate role is required")
+}
+
 func (s *serverWithoutPurge) RemoveTenant(
 	context.Context, *consentv1.RemoveTenantRequest,
 ) (*consentv1.RemoveTenantResponse, error) {
 	return &consentv1.RemoveTenantResponse{Subjects: 7}, nil
 }
 
-func TestBenchRemoveErasesOnOlderServer(t *testing.T) {
+func TestBenchRemoveErasesIfPurgeIsDenied(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartServer(t)
 	writeTestData(t, addr, "bench")
 
-	older := &serverWithoutPurge{policy: benchPolicy(t, addr, "bench")}
-	olderAddr := clitest.StartFake(t, func(s *grpc.Server) {
-		consentv1.RegisterClusterServiceServer(s, older)
-		consentv1.RegisterPolicyServiceServer(s, older)
+	fake := &serverWithoutPurge{policy: benchPolicy(t, addr, "bench")}
+	fakeAddr := clitest.StartFake(t, func(s *grpc.Server) {
+		consentv1.RegisterClusterServiceServer(s, fake)
+		consentv1.RegisterPolicyServiceServer(s, fake)
 	})
-	got := clitest.Run(t, "bench", "--addr", olderAddr, "--remove")
+	got := clitest.Run(t, "bench", "--addr", fakeAddr, "--remove")
 	if got.Code != cli.ExitDone || got.Stdout != "erased 7 ids of tenant bench\n" {
-		t.Errorf("bench --remove on an older server = %+v, want success with 7 ids erased", got)
+		t.Errorf("bench --remove without the operate role = %+v, want success with 7 ids erased", got)
 	}
 }

@@ -205,8 +205,8 @@ func check(
 	} else {
 		out.describeUnknownPermissions(ctx, c)
 		if out.explain && q.Signals == nil && slices.ContainsFunc(out.Decisions, lacksEvent) {
-			c.Messagef("consentd: deciding event not found: the server is too old, " +
-				"the event was removed, or the id has more than 10,000 events")
+			c.Messagef("consentd: deciding event not found: the event was removed, or the id " +
+				"has more than 10,000 events")
 		}
 	}
 

@@ -213,7 +213,7 @@ func (d *decisionOutput) printIDs(w io.Writer) {
 		return slices.Contains(ids, id)
 	})
 
-	// Older servers don't return the events of other ids.
+	// The explanation lacks the events of other ids if the server didn't find them.
 	if len(ids) == 0 {
 		ids, further = further, nil
 		if d.DeniedByLinked {
@@ -266,8 +266,7 @@ func (d *decisionOutput) reason() (text, source, advice string) {
 
 	for _, failed := range d.details.GetFailed() {
 		if !d.Allowed && decided(failed.GetReason(), failed.GetBasis()) {
-			// Older servers have no summary.
-			text := cmp.Or(failed.GetSummary(), failed.GetDetail())
+			text := failed.GetSummary()
 			if failed.GetReason() == consentv1.Reason_REASON_NO_CONSENT {
 				text += d.countrySuffix()
 			}

@@ -1,17 +1,12 @@
 package checkcmd
 
 import (
-	"context"
 	"strings"
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // TestCheckAt runs check --at for a time before a backdated withdrawal was recorded.
@@ -87,62 +82,25 @@ func TestCheckAtTimes(t *testing.T) {
 	}
 }
 
-// TestCheckAtBeforeFirstPolicy queries a consent that predates the tenant's first policy. Release
-// 0.4.0 uses a different response format, which must produce the same result.
+// TestCheckAtBeforeFirstPolicy queries a consent that predates the tenant's first policy.
 func TestCheckAtBeforeFirstPolicy(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
 	clitest.Must(t, addr, append([]string{
 		"record", "grant", "bea@example.com", "recommendations/web", "--at", "2020-01-10T09:00:00Z",
 	}, clitest.ProofArgs...)...)
-	older := clitest.StartFake(t, func(s *grpc.Server) {
-		consentv1.RegisterPermissionServiceServer(s, fakeBeforePolicy{t: t})
-	})
 
-	for _, addr := range []string{addr, older} {
-		for at, want := range map[string]int{
-			"2020-03-15T11:00:00Z": cli.ExitDone, "2020-01-09T11:00:00Z": cli.ExitDenied,
-		} {
-			got := clitest.Ask(t, addr, "check", "bea@example.com", "recommendations/web", "--at", at)
-			if got.Code != want || strings.Contains(got.Stdout, "In hindsight") ||
-				!strings.Contains(got.Stdout, "No policy existed at "+at) ||
-				!strings.Contains(got.Stdout, "current policy version 1,") {
-				t.Errorf("check --addr %s --at %s = %+v, want exit code %d and \"No policy "+
-					"existed\"", addr, at, got, want)
-			}
+	for at, want := range map[string]int{
+		"2020-03-15T11:00:00Z": cli.ExitDone, "2020-01-09T11:00:00Z": cli.ExitDenied,
+	} {
+		got := clitest.Ask(t, addr, "check", "bea@example.com", "recommendations/web", "--at", at)
+		if got.Code != want || strings.Contains(got.Stdout, "In hindsight") ||
+			!strings.Contains(got.Stdout, "No policy existed at "+at) ||
+			!strings.Contains(got.Stdout, "current policy version 1,") {
+			t.Errorf("check --at %s = %+v, want exit code %d and \"No policy existed\"",
+				at, got, want)
 		}
 	}
-}
-
-// fakeBeforePolicy simulates a 0.4.0 server that has a consent dated 10 January 2020.
-type fakeBeforePolicy struct {
-	consentv1.UnimplementedPermissionServiceServer
-	t *testing.T
-}
-
-func (f fakeBeforePolicy) Explain(
-	_ context.Context, r *consentv1.ExplainRequest,
-) (*consentv1.ExplainResponse, error) {
-	if !r.GetOrNewestPolicy() {
-		return nil, clitest.StatusError(f.t, codes.InvalidArgument, "INVALID_ARGUMENT",
-			"at: time is before the tenant's first policy")
-	}
-
-	explanation := &consentv1.Explanation{
-		Permission: r.GetPermissions()[0],
-		Answer: &consentv1.Answer{
-			Decision: consentv1.Decision_DECISION_DENY, Reason: consentv1.Reason_REASON_NO_CONSENT,
-		},
-	}
-	if r.GetAt().AsTime().After(time.Date(2020, 1, 10, 9, 0, 0, 0, time.UTC)) {
-		explanation.InHindsight = &consentv1.Answer{
-			Allowed: true, Decision: consentv1.Decision_DECISION_ALLOW,
-			Reason: consentv1.Reason_REASON_CONSENT,
-		}
-	}
-	return &consentv1.ExplainResponse{
-		At: r.GetAt(), PolicyVersion: 1, Explanations: []*consentv1.Explanation{explanation},
-	}, nil
 }
 
 // TestCheckAtWithLaterBirthDate checks that a birth date recorded later leaves the historical

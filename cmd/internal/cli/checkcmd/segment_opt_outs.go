@@ -257,7 +257,8 @@ func (s *segment) printOptOutSummary(c *cli.Context) error {
 		Revision:      s.out.Revision,
 	}
 	return c.Print(out, func(w io.Writer) {
-		fmt.Fprintf(w, "%s, %d unusable: %s with an opt-out%s\n", wording.CountOf(out.Subjects, "row"),
-			out.Unusable, wording.CountOf(out.OptedOut, "id"), s.revisionText())
+		fmt.Fprintf(w, "%s, %d unusable: %s with an opt-out%s\n",
+			wording.CountOf(out.Subjects, "row"), out.Unusable,
+			wording.CountOf(out.OptedOut, "id"), s.revisionText())
 	})
 }

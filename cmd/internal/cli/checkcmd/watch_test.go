@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -18,8 +19,8 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/client/consenttest"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
-	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 const watchPolicy = `
@@ -165,9 +166,9 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// TestWatchWithoutBuckets checks that watch detects a change when the replica returns no buckets,
-// as older versions do.
-func TestWatchWithoutBuckets(t *testing.T) {
+// TestWatchRequiresBuckets checks that watch fails if the replica returns no buckets, because it
+// would miss every opt-out.
+func TestWatchRequiresBuckets(t *testing.T) {
 	t.Parallel()
 	s := consenttest.Start(t, watchPolicy)
 	near, err := client.NewNearCache(nearcache.Options{Conn: s.Conn(), MaxBytes: watchCacheBytes})
@@ -186,18 +187,8 @@ func TestWatchWithoutBuckets(t *testing.T) {
 	if err := w.waitReady(t.Context(), clitest.Timeout); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.begin(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	clitest.Must(t, s.Addr, "record", "withdraw", "ben", "newsletter/email")
-	testwait.For(t, "the withdrawal", func() bool {
-		if err := w.readChanged(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		return strings.Contains(out.String(), `"subject":"ben","allowed":false,"reason":"WITHDRAWN"`)
-	})
-	if strings.Count(out.String(), `"change"`) != 1 {
-		t.Errorf("watch output = %q, want exactly one change", out.String())
+	if err := w.begin(t.Context()); !errors.Is(err, consent.ErrUpgrade) {
+		t.Errorf("begin() = %v, want ErrUpgrade", err)
 	}
 }
 

@@ -95,7 +95,9 @@ func importTable(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) e
 	j.out.EarlierImports = j.earlierImports(ctx)
 
 	if f.dryRun {
-		j.out.Overrides = j.findOverrides(ctx)
+		if j.out.Overrides, err = j.findOverrides(ctx); err != nil {
+			return err
+		}
 		j.out.Overrides.warn(j.cli)
 		err = cmp.Or(ctx.Err(), j.warnExpired(ctx))
 	} else {

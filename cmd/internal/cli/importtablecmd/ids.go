@@ -24,5 +24,6 @@ func (j *job) doubtfulIDs() error {
 	}
 	return fmt.Errorf("%sthe id may be damaged in %s, and an opt-out under a damaged id misses "+
 		"its person:%s\nIf your application uses these ids as spelled, add --literal-ids. "+
-		"Otherwise %s", outcome, wording.CountOf(j.table.DoubtfulRows, "row"), j.table.Doubts, remedy)
+		"Otherwise %s",
+		outcome, wording.CountOf(j.table.DoubtfulRows, "row"), j.table.Doubts, remedy)
 }

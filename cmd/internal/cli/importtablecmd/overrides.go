@@ -36,12 +36,13 @@ var errNotCompared = errors.New("the server compared no answers, because the rol
 	"missing or checks are failing")
 
 // findOverrides previews the table's consents at the server. A failure only makes the result
-// incomplete, because the rest of the dry run needs no access to the records.
-func (j *job) findOverrides(ctx context.Context) *overrides {
+// incomplete, because the rest of the dry run needs no access to the records. The only error
+// is answerdiff.ErrOldServer.
+func (j *job) findOverrides(ctx context.Context) (*overrides, error) {
 	ctx = cli.ExtraCall(ctx)
 	found := &overrides{People: map[string]int{}}
 	if j.table.Len(consenttable.Yes) == 0 || j.isTenantEmpty(ctx) {
-		return found
+		return found, nil
 	}
 
 	progress := j.cli.NewProgress()
@@ -80,11 +81,14 @@ func (j *job) findOverrides(ctx context.Context) *overrides {
 		err = flush()
 	}
 
+	if errors.Is(err, answerdiff.ErrOldServer) {
+		return nil, err
+	}
 	if err != nil {
 		found.Incomplete = true
 		found.cause, _ = j.cli.ErrorText(err)
 	}
-	return found
+	return found, nil
 }
 
 // isTenantEmpty reports whether the tenant is known to have no records, as in a rehearsal.
@@ -118,6 +122,9 @@ func (o *overrides) compare(ctx context.Context, j *job, events []*consentv1.Eve
 	comparison := reply.GetComparison()
 	if comparison == nil {
 		return errNotCompared
+	}
+	if err := answerdiff.RequireAllChecks(comparison); err != nil {
+		return err
 	}
 
 	o.compared += ids

@@ -164,7 +164,8 @@ func runAudit(
 			"recorded events", list.Unclear(), f.options.Permission)
 	}
 
-	use := listaudit.ColumnUse{Server: server, Question: client.Segment{SimilarGoods: f.SimilarGoods}}
+	question := client.Segment{SimilarGoods: f.SimilarGoods}
+	use := listaudit.ColumnUse{Server: server, Question: question}
 	if err := f.confirmColumn(ctx, c, list, use); err != nil {
 		return err
 	}

@@ -2,7 +2,6 @@ package listcmd
 
 import (
 	"bytes"
-	"context"
 	"encoding/csv"
 	"fmt"
 	"os"
@@ -14,13 +13,11 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"google.golang.org/grpc"
 
 	"github.com/consentd/consentd/cmd/internal/backoffice/listaudit"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/checkcmd"
 	"github.com/consentd/consentd/internal/test/clitest"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // grantAndConfirm records confirmed consents that satisfy the example shop's policy.
@@ -178,48 +175,10 @@ func TestShopAuditAndImport(t *testing.T) {
 	}
 }
 
-// olderServer is a proxy that drops ExplainRequest.Also, to simulate a version without batched
-// Explain requests.
-type olderServer struct {
-	consentv1.UnimplementedPermissionServiceServer
-	consentv1.UnimplementedPolicyServiceServer
-	permissions consentv1.PermissionServiceClient
-	policies    consentv1.PolicyServiceClient
-}
-
-func (o olderServer) Explain(
-	ctx context.Context, r *consentv1.ExplainRequest,
-) (*consentv1.ExplainResponse, error) {
-	r.Also = nil
-	return o.permissions.Explain(ctx, r)
-}
-
-func (o olderServer) BatchCheck(
-	ctx context.Context, r *consentv1.BatchCheckRequest,
-) (*consentv1.BatchCheckResponse, error) {
-	return o.permissions.BatchCheck(ctx, r)
-}
-
-func (o olderServer) GetPolicy(
-	ctx context.Context, r *consentv1.GetPolicyRequest,
-) (*consentv1.GetPolicyResponse, error) {
-	return o.policies.GetPolicy(ctx, r)
-}
-
-// TestAuditAsksOlderServers audits a list that hasn't been imported, and checks that servers with
-// and without batched Explain requests give the same result.
-func TestAuditAsksOlderServers(t *testing.T) {
+// TestAuditInBatches audits a list that hasn't been imported, and needs several Explain calls.
+func TestAuditInBatches(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
-	conn := clitest.Dial(t, addr)
-	older := clitest.StartFake(t, func(s *grpc.Server) {
-		o := olderServer{
-			permissions: consentv1.NewPermissionServiceClient(conn),
-			policies:    consentv1.NewPolicyServiceClient(conn),
-		}
-		consentv1.RegisterPermissionServiceServer(s, o)
-		consentv1.RegisterPolicyServiceServer(s, o)
-	})
 	var list strings.Builder
 	list.WriteString("Customer,Status,Confirmed\n")
 	const rows = 250 + 5 // two full batches and a partial one
@@ -233,29 +192,11 @@ func TestAuditAsksOlderServers(t *testing.T) {
 		"newsletter/email", "--format", "auto", "--column", "Customer", "--notice-version", "3",
 		"--method", "web_form", "--source", "form", "--proof", "forms/1", "--timezone", "UTC",
 		"--out", out}
-	env := clitest.SettingsFor(t, addr)
-	want := clitest.Call{Args: args, Env: env}.Run(t)
-	if want.Code != cli.ExitDone {
-		t.Fatalf("audit exit code = %d, want 0:\n%s\n%s", want.Code, want.Stdout, want.Stderr)
-	}
+	clitest.Must(t, addr, args...)
 	written := withoutTimes(t, out)
 	if strings.Count(written, ",ALLOW,") != (rows+2)/3 ||
 		strings.Count(written, ",REJECTED,") != 1 {
 		t.Errorf("audit output = %s, want %d ALLOW rows and 1 REJECTED row", written, (rows+2)/3)
-	}
-	got := clitest.Call{Args: args, Env: append(env, "CONSENTD_ADDR="+older)}.Run(t)
-
-	// The older server can't count records, so the audit warns that it skipped a check.
-	warning := regexp.MustCompile(`consentd: warning: skipped the check of the id format.*\n`)
-	if !warning.MatchString(got.Stderr) {
-		t.Errorf("audit stderr = %q, want a warning about the skipped check", got.Stderr)
-	}
-	got.Stderr = warning.ReplaceAllString(got.Stderr, "")
-	if diff := cmp.Diff(want, got, cmp.AllowUnexported(clitest.Result{})); diff != "" {
-		t.Errorf("audit result mismatch (-current server +older server):\n%s", diff)
-	}
-	if diff := cmp.Diff(written, withoutTimes(t, out)); diff != "" {
-		t.Errorf("audit output file mismatch (-current server +older server):\n%s", diff)
 	}
 }
 
@@ -329,7 +270,8 @@ func checkAudited(t *testing.T, path string, out AuditOutput) {
 		t.Fatal(err)
 	}
 	header := rows[0]
-	if diff := cmp.Diff(listaudit.Columns(), header[len(header)-len(listaudit.Columns()):]); diff != "" {
+	added := listaudit.Columns()
+	if diff := cmp.Diff(added, header[len(header)-len(added):]); diff != "" {
 		t.Errorf("audit columns mismatch (-want +got):\n%s", diff)
 	}
 	decisions := map[string]int{}

@@ -2,25 +2,33 @@ package listcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/importer"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/api/answerdiff"
 	"github.com/consentd/consentd/internal/rules/impact"
 	"github.com/consentd/consentd/lists"
 )
 
 // compareAnswers finds the decisions that the import would change, in a second pass after the dry
-// run. Errors aren't fatal, but leave the result incomplete.
-func (i *importRun) compareAnswers(ctx context.Context, server *client.Client) *importer.Changes {
+// run. It returns answerdiff.ErrOldServer. Other errors only leave the result incomplete.
+func (i *importRun) compareAnswers(
+	ctx context.Context, server *client.Client,
+) (*importer.Changes, error) {
 	i.progress.Wait("comparing the answers")
 	defer i.progress.Clear()
 
 	options := importer.Options{Tenant: i.cli.NamedTenant()}
-	changes, _ := importer.Compare(cli.ExtraCall(ctx), server, i.list, options, func(*lists.Row) {})
-	return changes
+	ctx = cli.ExtraCall(ctx)
+	changes, err := importer.Compare(ctx, server, i.list, options, func(*lists.Row) {})
+	if errors.Is(err, answerdiff.ErrOldServer) {
+		return nil, err
+	}
+	return changes, nil
 }
 
 // printChanges prints how many people a dry run would allow or deny, for each permission.

@@ -95,8 +95,8 @@ func proofQuestions(f *listFlags, undated int, gaps *proofGaps) []proofQuestion 
 
 	return []proofQuestion{{
 		isMissing: undated > 0 && f.at.IsZero(),
-		text: wording.CountOf(undated, "consent") + " without a date. What is the latest possible " +
-			"date, such as 2024-05-25?",
+		text: wording.CountOf(undated, "consent") + " without a date. What is the latest " +
+			"possible date, such as 2024-05-25?",
 		set: setTime,
 	}, {
 		isMissing: options.Method == 0 && isNeeded(0),

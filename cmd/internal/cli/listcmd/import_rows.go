@@ -132,7 +132,11 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 	i.warnNewProof(ctx, server)
 	i.unversioned = i.countUnversioned(ctx, server)
 	if dryRun {
-		out.Changes = i.compareAnswers(ctx, server)
+		changes, err := i.compareAnswers(ctx, server)
+		if err != nil {
+			return err
+		}
+		out.Changes = changes
 	}
 	if err := i.cli.Print(out, i.table); err != nil {
 		return err
@@ -214,6 +218,7 @@ func (i *importRun) printBlockedSubscribers(ctx context.Context, server *client.
 			ValidateOnly: true,
 			Compare:      true,
 		})
+		unknown = cmp.Or(answerdiff.RequireAllChecks(reply.GetComparison()), unknown)
 		if reply.GetComparison() == nil {
 			unknown = cmp.Or(err, errors.New("the lookup requires valid ids and the check or "+
 				"read role"))
@@ -392,8 +397,8 @@ func (i *importRun) printUndoAdvice(w io.Writer) {
 	case i.flags.dryRun || out.Revision == "":
 		// Nothing was written, so there is nothing to undo.
 	case out.Number == 0:
-		fmt.Fprintln(w, "import:\tcan't be undone, because a replica runs an older version, "+
-			"a disk is nearly full, or a backup is being restored")
+		fmt.Fprintln(w, "import:\tcan't be undone, because a disk is nearly full, or a backup is "+
+			"being restored")
 	default:
 		fmt.Fprintf(w, "import:\t%d (to undo it, add --undo %[1]d)\n", out.Number)
 	}

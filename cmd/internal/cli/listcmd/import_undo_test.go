@@ -124,7 +124,7 @@ func TestUndoUnknownImport(t *testing.T) {
 		text string
 	}{
 		"12":                      {cli.ExitFailed, "predate an upgrade"},
-		"AQAAAAAAAAAFAAAAAAAAAAc": {cli.ExitUsage, "older versions"},
+		"AQAAAAAAAAAFAAAAAAAAAAc": {cli.ExitUsage, "expected the number"},
 	} {
 		for _, dryRun := range []string{"--dry-run", "--dry-run=false"} {
 			got := clitest.Ask(t, addr, "import", "--undo", number, dryRun)
@@ -177,18 +177,20 @@ func TestUndoCountsEveryAnswer(t *testing.T) {
 	}
 }
 
-// oldUndoer answers like a release that counts fewer answers, and has time only for a sample.
-type oldUndoer struct {
+// partialUndoer has time only for a sample, and an undo omits some checks.
+type partialUndoer struct {
 	consentv1.UnimplementedRecordServiceServer
 }
 
-func (oldUndoer) ListImports(
+func (partialUndoer) ListImports(
 	context.Context, *consentv1.ListImportsRequest,
 ) (*consentv1.ListImportsResponse, error) {
-	return &consentv1.ListImportsResponse{Estimate: &consentv1.Estimate{MayMiss: 29}}, nil
+	return &consentv1.ListImportsResponse{
+		Estimate: &consentv1.Estimate{MayMiss: 29}, AllChecksCompared: true,
+	}, nil
 }
 
-func (oldUndoer) UndoImport(
+func (partialUndoer) UndoImport(
 	context.Context, *consentv1.UndoImportRequest,
 ) (*consentv1.UndoImportResponse, error) {
 	return &consentv1.UndoImportResponse{Subjects: 1, Revision: "AQAAAAAAAAAFAAAAAAAAAAc"}, nil
@@ -198,7 +200,7 @@ func (oldUndoer) UndoImport(
 func TestUndoAdmitsGaps(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartFake(t, func(s *grpc.Server) {
-		consentv1.RegisterRecordServiceServer(s, oldUndoer{})
+		consentv1.RegisterRecordServiceServer(s, partialUndoer{})
 	})
 	for flags, want := range map[string]string{
 		"--dry-run":         "may miss changes for up to 29 ids",
@@ -206,8 +208,12 @@ func TestUndoAdmitsGaps(t *testing.T) {
 		"-o json":           `"incomplete": true`,
 	} {
 		got := clitest.Ask(t, addr, strings.Fields("import --undo 7 "+flags)...)
-		if !strings.Contains(got.Stdout, want) || !strings.Contains(got.Stderr, "too old") {
-			t.Errorf("import --undo %s = %+v, want %q and a warning", flags, got, want)
+		if !strings.Contains(got.Stdout, want) {
+			t.Errorf("import --undo %s = %+v, want %q", flags, got, want)
+		}
+		isUndo := !strings.Contains(flags, "--dry-run")
+		if warns := strings.Contains(got.Stderr, "too old"); warns != isUndo {
+			t.Errorf("import --undo %s warns = %t, want %t", flags, warns, isUndo)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/api/answerdiff"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/impact"
@@ -80,7 +81,7 @@ type applyOutput struct {
 
 	// Changes is null if the policy is unchanged, or the previous version can't be read.
 	Changes *policydiff.Diff `json:"changes"`
-	// AllParametersCompared is false if an older server counted, or nothing was counted.
+	// AllParametersCompared is false if the counts are missing or incomplete.
 	AllParametersCompared bool `json:"all_parameters_compared"`
 }
 
@@ -137,6 +138,14 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 		return err
 	}
 
+	// Outside a dry run, the policy has already been applied, so partial counts aren't fatal.
+	if hasCounts := reply.GetOpened() != nil; hasCounts && !reply.GetAllParametersCompared() {
+		if f.dryRun {
+			return answerdiff.ErrOldServer
+		}
+		c.Messagef("warning: more decisions may have changed: %v", answerdiff.ErrOldServer)
+	}
+
 	out := newApplyOutput(reply, f.dryRun)
 	out.Warnings = cli.FaultOutputs(pol.Warnings)
 	for _, warning := range out.Warnings {
@@ -153,8 +162,7 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 
 	if f.reason != "" && !f.dryRun {
 		if stored, err := c.Policy(ctx, out.Version); err == nil && stored.GetReason() != f.reason {
-			c.Messagef("warning: --reason wasn't stored: the policy is unchanged, or a replica " +
-				"runs an older version")
+			c.Messagef("warning: --reason wasn't stored: the policy is unchanged")
 		}
 	}
 	return c.Print(out, out.table)
@@ -196,8 +204,7 @@ func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicy
 		c.Messagef("warning: %s", warning)
 	}
 	if out.Opened == nil {
-		c.Messagef("warning: failed to count changes from DENY to ALLOW: the server is too " +
-			"old, or --timeout is too short")
+		c.Messagef("warning: failed to count changes from DENY to ALLOW: --timeout is too short")
 	}
 
 	if out.Retention != nil && out.DryRun {
@@ -405,7 +412,8 @@ func (out *applyOutput) printEstimate(w io.Writer) {
 		out.printReminder(w)
 		return
 	}
-	fmt.Fprintf(w, "changed decisions (estimated for about %s):\n", wording.CountOf(out.Subjects, "id"))
+	fmt.Fprintf(w, "changed decisions (estimated for about %s):\n",
+		wording.CountOf(out.Subjects, "id"))
 	out.flipTable(w, "~")
 }
 

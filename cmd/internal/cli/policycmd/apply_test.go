@@ -56,8 +56,8 @@ func TestApplyListsChanges(t *testing.T) {
 			"changed gpc of ads: objection -> ignore\n", "changed keep_case: false -> true\n")
 		wantTexts(t, "stderr", got.Stderr, "warning: keep_case changes to true",
 			"warning: everybody without a record becomes allowed: ads\n")
-		if strings.Contains(got.Stdout, "older") {
-			t.Errorf("stdout of policy apply = %q, want no note about an older server", got.Stdout)
+		if strings.Contains(got.Stderr, "too old") {
+			t.Errorf("stderr of policy apply = %q, want no note about an old server", got.Stderr)
 		}
 	}
 	wantQuiet(looser)
@@ -66,7 +66,8 @@ func TestApplyListsChanges(t *testing.T) {
 	}
 }
 
-// TestApplyAdmitsGaps uses an older server that fails to return the previous policy.
+// TestApplyAdmitsGaps uses a server that compares only some checks, and fails to return the
+// previous policy.
 func TestApplyAdmitsGaps(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartFake(t, func(s *grpc.Server) {
@@ -80,6 +81,11 @@ func TestApplyAdmitsGaps(t *testing.T) {
 	if got.Code != cli.ExitDone {
 		t.Errorf("policy apply = %+v, want success, because the policy is in effect", got)
 	}
-	wantTexts(t, "stderr", got.Stderr, "warning: failed to list the changed settings")
-	wantTexts(t, "stdout", got.Stdout, "--similar-goods")
+	wantTexts(t, "stderr", got.Stderr, "warning: failed to list the changed settings",
+		"warning: more decisions may have changed: the server is too old")
+
+	got = clitest.Ask(t, addr, "policy", "apply", clitest.ShopPolicy, "--dry-run")
+	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "the server is too old") {
+		t.Errorf("policy apply --dry-run = %+v, want an error about an old server", got)
+	}
 }

@@ -11,7 +11,7 @@ import (
 
 // deadBasisWarnings warns about each permission whose legitimate interest is undocumented, because
 // such a basis never allows a use. The parser rejects other unusable bases, but accepts this one
-// for backward compatibility.
+// because stored policies may have it.
 func deadBasisWarnings(pol *policy.Policy, document []byte) (warnings []policy.Fault) {
 	root, invalid := yamldoc.Read(document)
 	if invalid != nil {

@@ -49,6 +49,8 @@ func TestEstimatesAreLabeled(t *testing.T) {
 			t.Parallel()
 			reply := &consentv1.PutPolicyResponse{
 				Policy: &consentv1.Policy{Version: 1}, Changed: true, Subjects: 1000,
+				AllParametersCompared: true,
+
 				Opened:   &consentv1.PeopleCount{People: tt.people},
 				Retitled: []*consentv1.Retitled{{Permission: "ads", People: tt.people}},
 				Estimate: &consentv1.Estimate{
@@ -79,20 +81,18 @@ func TestEstimatesAreLabeled(t *testing.T) {
 // pagedTenant is a fake server that removes a tenant in three pages of 10 ids.
 type pagedTenant struct {
 	consentv1.UnimplementedClusterServiceServer
-	counted       *atomic.Int32
-	countsErasure bool
+	counted *atomic.Int32
 }
 
 func (s pagedTenant) RemoveTenant(
 	_ context.Context, r *consentv1.RemoveTenantRequest,
 ) (*consentv1.RemoveTenantResponse, error) {
 	next := map[string]string{"": "40", "first": "40", "40": "80"}
-	page := &consentv1.RemoveTenantResponse{Subjects: 10, NextPageToken: next[r.GetPageToken()]}
+	page := &consentv1.RemoveTenantResponse{
+		Subjects: 10, Events: 20, Denials: 4, NextPageToken: next[r.GetPageToken()],
+	}
 	if r.GetValidateOnly() {
 		s.counted.Add(1)
-	}
-	if r.GetValidateOnly() || s.countsErasure {
-		page.Events, page.Denials = 20, 4
 	}
 	return page, nil
 }
@@ -100,19 +100,17 @@ func (s pagedTenant) RemoveTenant(
 func TestRemoveLargeTenant(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
-		name          string
-		flags         []string
-		countsErasure bool
-		wantCounted   int32
-		want          string
+		name        string
+		flags       []string
+		wantCounted int32
+		want        string
 	}{
-		{"confirmation", nil, true, 3, "has 30 ids with 60 events"},
-		{"yes", []string{"--yes", "-o", "json"}, true, 1, `"denials": 12`},
-		{"an older replica erases", []string{"--yes"}, false, 1, "counts are incomplete"},
+		{"confirmation", nil, 3, "has 30 ids with 60 events"},
+		{"yes", []string{"--yes", "-o", "json"}, 1, `"denials": 12`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			server := pagedTenant{counted: new(atomic.Int32), countsErasure: tt.countsErasure}
+			server := pagedTenant{counted: new(atomic.Int32)}
 			addr := clitest.StartFake(t, func(s *grpc.Server) {
 				consentv1.RegisterClusterServiceServer(s, server)
 			})

@@ -354,7 +354,7 @@ func TestEveryPolicyIsInTheTable(t *testing.T) {
 }
 
 func examplePath(name string) string {
-	return filepath.Join("../../../consentd/internal", "../../../consentd/internal", "../../../consentd/internal", "../../../consentd/internal", "examples", name, "policy.yaml")
+	return filepath.Join(checkout, "examples", name, "policy.yaml")
 }
 
 // document returns the policy text as shipped to users. addr is the address of a serve --dev

@@ -1,5 +1,5 @@
-// Package policytestcmd implements the policy test command. It sends each test's events and checks to
-// a replica in memory, so that the answers are those of a real server.
+// Package policytestcmd implements the policy test command. It sends each test's events and checks
+// to a replica in memory, so that the answers are those of a real server.
 package policytestcmd
 
 import (

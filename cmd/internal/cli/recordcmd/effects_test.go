@@ -241,7 +241,7 @@ func TestLaterConsentsAreNamed(t *testing.T) {
 	withdraw := []string{"record", "withdraw", "anna", "news", "--at", "2026-07-10T09:00:00Z"}
 	const generic = "a later event still applies"
 	if got := clitest.Ask(t, addr, withdraw...); !strings.Contains(got.Stderr, generic) {
-		t.Errorf("record withdraw against an older server = %+v, want %q", got, generic)
+		t.Errorf("record withdraw without listed consents = %+v, want %q", got, generic)
 	}
 	records.later = []*consentv1.LaterConsent{
 		{Permission: "news/email", GivenAt: timestampAt(t, "2026-07-12T09:00:00Z")},

@@ -1,4 +1,5 @@
-// Package recordcmd implements the record and subject commands, which write and read a person's data.
+// Package recordcmd implements the record and subject commands, which write and read a person's
+// data.
 package recordcmd
 
 import (

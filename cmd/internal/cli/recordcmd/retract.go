@@ -278,7 +278,8 @@ func linksBetween(
 			return nil, fmt.Errorf("nothing was written: the link created at %s includes %s, and "+
 				"can only be retracted as a whole. Pass all of its ids and then relink the "+
 				"correct ones, or use 'consentd record retract SUBJECT %s'",
-				cli.TimeCell(link.GetEvent().GetOccurredAt()), wording.CountOf(uint64(all), "other id"),
+				cli.TimeCell(link.GetEvent().GetOccurredAt()),
+				wording.CountOf(uint64(all), "other id"),
 				cli.NamedEvent(link.GetRevision(), link.Position))
 		}
 		between = append(between, link)

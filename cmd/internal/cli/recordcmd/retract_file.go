@@ -12,6 +12,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/subjectid"
+	"github.com/consentd/consentd/internal/api/answerdiff"
 	"github.com/consentd/consentd/internal/lib/wording"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -516,7 +517,7 @@ func (r *fileRetraction) send(
 	if err != nil {
 		return nil, lineError(r.cli, r.file, group[0].events[0].number, err)
 	}
-	return response, nil
+	return response, answerdiff.RequireAllChecks(response.GetComparison())
 }
 
 // retractions returns a retraction for each event of a group.

@@ -71,7 +71,8 @@ func (s *skippedEvents) report(c *cli.Context, file string) error {
 		printRemedies(c, t)
 	}
 	return fmt.Errorf("can't retract the events of %s, but the other ids aren't affected: follow "+
-		"the remedies above instead of running this command again", wording.CountOf(len(s.byID), "id"))
+		"the remedies above instead of running this command again",
+		wording.CountOf(len(s.byID), "id"))
 }
 
 // printRemedies prints the commands that take the place of an id's retractions.

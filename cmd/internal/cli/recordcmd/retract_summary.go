@@ -127,7 +127,8 @@ func (s *retractSummary) warn(c *cli.Context) {
 	if s.notCompared > 0 {
 		c.Messagef("consentd: warning: more answers may change: failed to compare %s. An id is "+
 			"invalid for checks, the server is overloaded, or a person's events need several "+
-			"writes, between which checks see a partial repair", wording.CountOf(s.notCompared, "id"))
+			"writes, between which checks see a partial repair",
+			wording.CountOf(s.notCompared, "id"))
 	}
 	if s.Erasures > 0 {
 		c.Messagef("consentd: warning: retractions don't restore erased data: record birth dates " +

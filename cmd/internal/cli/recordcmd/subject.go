@@ -127,9 +127,7 @@ func printRecord(w io.Writer, reply *consentv1.GetRecordResponse) {
 		fmt.Fprintf(w, "guardian-authorized permissions:\t%s\n", strings.Join(names, ", "))
 	}
 	fmt.Fprintf(w, "revision:\t%s\n", record.GetRevision())
-	if pseudonym := reply.GetPseudonym(); pseudonym != "" { // older servers send none
-		fmt.Fprintf(w, "pseudonym in logs:\t%s\n", pseudonym)
-	}
+	fmt.Fprintf(w, "pseudonym in logs:\t%s\n", reply.GetPseudonym())
 	if denials := record.GetLinkedDenials(); len(denials) > 0 {
 		fmt.Fprint(w, "\nOpt-outs of linked ids, which apply here too:\n")
 		printMarks(w, denials)

@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/answerdiff"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/impact"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -87,6 +88,11 @@ func writeAll(
 	})
 	if err != nil {
 		return c.DescribePermissionError(ctx, err, event.GetScope().GetPermissions()...)
+	}
+
+	// A recorded event must be reported as a success, so only a dry run fails here.
+	if err := answerdiff.RequireAllChecks(w.reply.GetComparison()); err != nil && flags.dryRun {
+		return err
 	}
 	return reportWrite(ctx, c, w)
 }
@@ -199,7 +205,7 @@ func (w *recordWrite) isUncovered() bool {
 		return true
 	}
 
-	// Older servers don't list the undefined names, so fall back to EFFECT_UNCOVERED.
+	// An opt-out that covers nothing must not succeed silently, even if the response lists no name.
 	return !w.flags.consentsOnly &&
 		slices.Contains(w.reply.GetEffects(), consentv1.Effect_EFFECT_UNCOVERED)
 }

@@ -353,8 +353,7 @@ func (s *serveConfig) add(cmd *cobra.Command) {
 		"time without a heartbeat before leader failover; must be the same on all replicas, at "+
 			"least two round trips between them, and at most a quarter of the staleness bound")
 	flags.BoolVar(&s.holdUpgrade, "hold-upgrade", false,
-		"keep a rolling rollback possible until 'consentd cluster finalize-upgrade'; prefer "+
-			"CONSENTD_HOLD_UPGRADE=true, which older versions ignore")
+		"keep a rolling rollback possible until 'consentd cluster finalize-upgrade'")
 
 	s.endpoints.Add(cmd)
 	s.peers.add(cmd)

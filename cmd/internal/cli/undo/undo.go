@@ -15,6 +15,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/backoffice/importer"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/api/answerdiff"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/rules/impact"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -44,7 +45,7 @@ func ParseNumber(text string) (uint64, error) {
 	number, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
 	if err != nil || number == 0 {
 		return 0, cli.UsageErrorf("invalid --undo %q: expected the number that 'consentd import' "+
-			"printed. Imports by older versions can't be undone", text)
+			"printed", text)
 	}
 	return number, nil
 }
@@ -68,6 +69,9 @@ func Preview(ctx context.Context, c *cli.Context, number uint64) error {
 	progress.Clear()
 	if err != nil {
 		return err
+	}
+	if !reply.GetAllChecksCompared() {
+		return answerdiff.ErrOldServer
 	}
 
 	out := Output{
@@ -192,7 +196,8 @@ func (out *Output) table(w io.Writer) {
 			"imports are kept\n", out.Number)
 		return
 	case out.Complete:
-		fmt.Fprintf(w, "import %d was undone for %s\n", out.Number, wording.CountOf(out.Subjects, "id"))
+		fmt.Fprintf(w, "import %d was undone for %s\n", out.Number,
+			wording.CountOf(out.Subjects, "id"))
 	default:
 		fmt.Fprintf(w, "import %d was partly undone (%s so far): run the command again to "+
 			"finish\n",
@@ -210,7 +215,8 @@ func (out *Output) table(w io.Writer) {
 	if out.Later[0].Subject == "" {
 		rows = ", in these rows of the list (numbered without headers)"
 	}
-	fmt.Fprintf(w, "later events still apply to %s%s:\n", wording.CountOf(len(out.Later), "id"), rows)
+	fmt.Fprintf(w, "later events still apply to %s%s:\n",
+		wording.CountOf(len(out.Later), "id"), rows)
 
 	for i, row := range out.Later {
 		if i == maxListed {
