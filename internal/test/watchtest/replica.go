@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,7 +22,8 @@ import (
 type Replica struct {
 	consentv1.UnimplementedWatchServiceServer
 	Opened chan *Stream // receives each stream that the client opens
-	// OnFill handles Fill requests.
+	// OnFill handles Fill requests. A stream declines its fills, so they arrive here, unless the
+	// test has called ScriptFills.
 	OnFill func(context.Context, *consentv1.FillRequest) (*consentv1.FillResponse, error)
 }
 
@@ -36,6 +38,8 @@ type Stream struct {
 	Out      chan *consentv1.WatchResponse
 	Over     chan error    // a value sent here ends the stream
 	Gone     chan struct{} // closed when the client disconnects
+
+	scriptsFills atomic.Bool
 }
 
 // NewReplica serves a Replica over an in-memory connection until the test ends.
@@ -92,10 +96,13 @@ func (f *Replica) Watch(
 			if err != nil {
 				return
 			}
-			if fills := m.GetFills(); fills != nil {
-				s.Fills <- fills
-			} else {
+			switch fills := m.GetFills(); {
+			case fills == nil:
 				s.Pings <- m.GetPing()
+			case s.scriptsFills.Load():
+				s.Fills <- fills
+			default:
+				s.Send(declined(fills))
 			}
 		}
 	}()
@@ -114,6 +121,18 @@ func (f *Replica) Watch(
 		}
 	}
 }
+
+// declined returns an empty response for each fill, as a replica does for a large record.
+func declined(fills *consentv1.WatchFills) *consentv1.WatchResponse {
+	filled := &consentv1.WatchFilled{Id: fills.GetId()}
+	for range fills.GetRequests() {
+		filled.Responses = append(filled.Responses, &consentv1.FillResponse{})
+	}
+	return &consentv1.WatchResponse{Message: &consentv1.WatchResponse_Filled{Filled: filled}}
+}
+
+// ScriptFills passes the stream's later fills to the channel Fills, for the test to answer.
+func (s *Stream) ScriptFills() { s.scriptsFills.Store(true) }
 
 // Fill delegates to OnFill.
 func (f *Replica) Fill(
