@@ -96,6 +96,7 @@ func (w *clusterModel) step() {
 
 // watch serves a change stream as a replica would, with injected faults.
 func (w *clusterModel) watch(s *watchtest.Stream) {
+	s.ScriptFills()
 	w.mu.Lock()
 	f := w.replicas[w.random.IntN(len(w.replicas))]
 	link := &faultyLink{cluster: w, out: s}
@@ -108,13 +109,18 @@ func (w *clusterModel) watch(s *watchtest.Stream) {
 	w.mu.Unlock()
 	for {
 		var ping *consentv1.WatchPing
+		var fills *consentv1.WatchFills
 		select {
 		case ping = <-s.Pings:
+		case fills = <-s.Fills:
 		case <-time.After(w.randomDelay(10 * time.Millisecond)):
 		case <-s.Gone:
 			return
 		}
 		w.mu.Lock()
+		if fills != nil {
+			link.send(w.streamFills(f, fills))
+		}
 		asOf := f.asOf
 		at = w.advance(link, f, at)
 		if ping != nil {
@@ -174,6 +180,38 @@ func (w *clusterModel) advance(
 	return states[from].At
 }
 
+// streamFills answers a stream's fills at the replica's position. It declines a fill if the replica
+// lags, and others at random, so that unary calls fetch some records.
+func (w *clusterModel) streamFills(
+	f *replicaModel, fills *consentv1.WatchFills,
+) *consentv1.WatchResponse {
+	state := w.history.States[f.applied]
+	filled := &consentv1.WatchFilled{Id: fills.GetId()}
+	for _, q := range fills.GetRequests() {
+		response := &consentv1.FillResponse{}
+		isCurrent := state.At.Epoch == q.GetEpoch() && state.At.Index >= q.GetPosition()
+		if isCurrent && w.chance(0.7) {
+			response = w.fillResponse(state, q)
+		}
+		filled.Responses = append(filled.Responses, response)
+	}
+	return &consentv1.WatchResponse{Message: &consentv1.WatchResponse_Filled{Filled: filled}}
+}
+
+// fillResponse returns the requested subject's record in a state.
+func (w *clusterModel) fillResponse(
+	state testhistory.State, q *consentv1.FillRequest,
+) *consentv1.FillResponse {
+	var subject int
+	if _, err := fmt.Sscanf(q.GetSubject(), "subject-%d", &subject); err != nil {
+		w.t.Errorf("fill for the unknown subject %q: %v", q.GetSubject(), err)
+	}
+	return &consentv1.FillResponse{
+		Epoch: state.At.Epoch, Position: state.At.Index, Bucket: bucketOf(subject),
+		Format: rules.RecordFormat, Record: state.Record(subject),
+	}
+}
+
 // fill returns the record at a random replica's position.
 func (w *clusterModel) fill(
 	ctx context.Context, q *consentv1.FillRequest,
@@ -181,10 +219,6 @@ func (w *clusterModel) fill(
 	w.mu.Lock()
 	f := w.replicas[w.random.IntN(len(w.replicas))]
 	w.mu.Unlock()
-	var subject int
-	if _, err := fmt.Sscanf(q.GetSubject(), "subject-%d", &subject); err != nil {
-		return nil, err
-	}
 	for {
 		if ctxsleep.For(ctx, w.randomDelay(5*time.Millisecond)) != nil {
 			return nil, ctx.Err()
@@ -201,10 +235,7 @@ func (w *clusterModel) fill(
 			if ctxsleep.For(ctx, w.randomDelay(5*time.Millisecond)) != nil { // response latency
 				return nil, ctx.Err()
 			}
-			return &consentv1.FillResponse{
-				Epoch: m.At.Epoch, Position: m.At.Index, Bucket: bucketOf(subject),
-				Format: rules.RecordFormat, Record: m.Record(subject),
-			}, nil
+			return w.fillResponse(m, q), nil
 		}
 	}
 }

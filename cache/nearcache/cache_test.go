@@ -487,13 +487,11 @@ func TestCacheAppliesPolicyAtPosition(t *testing.T) {
 	})
 }
 
-// beginWithFills initializes the stream as a replica that accepts fill requests on the stream.
+// beginWithFills begins a stream whose fill requests the test answers itself.
 func (r *fixture) beginWithFills(position uint64) {
 	r.t.Helper()
-	caughtUp := watchtest.CaughtUp()
-	caughtUp.GetCaughtUp().AcceptsFills = true
-	r.stream.Send(watchtest.Reset(7, position, watchtest.Tenant("shop", 1, 1)), caughtUp)
-	r.stream.Prove(position)
+	r.stream.ScriptFills()
+	r.stream.Begin(position)
 }
 
 // pingFor returns the next full-consistency ping if round is true, and the next periodic ping

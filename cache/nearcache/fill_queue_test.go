@@ -100,9 +100,8 @@ func (r *fixture) holds(subject string) bool {
 func (r *fixture) resume() {
 	r.t.Helper()
 	r.waitReopened()
-	r.stream.Send(&consentv1.WatchResponse{Message: &consentv1.WatchResponse_CaughtUp{
-		CaughtUp: &consentv1.WatchCaughtUp{AcceptsFills: true},
-	}})
+	r.stream.ScriptFills()
+	r.stream.Send(watchtest.CaughtUp())
 	synctest.Wait()
 }
 

@@ -53,8 +53,7 @@ type changeStream struct {
 	stream grpc.BidiStreamingClient[consentv1.WatchRequest, consentv1.WatchResponse]
 	reader reader
 
-	acceptsFills chan struct{} // closed once the replica is known to support fill requests
-	isMoving     bool          // the writer closed the stream to switch to a better replica
+	isMoving bool // the writer closed the stream to switch to a better replica
 
 	// probationStart is when the stream switched to this replica. It is zero if there was no
 	// switch, or once the replica delivers a newer freshness proof. Probation detects a partitioned
@@ -124,8 +123,9 @@ func (s *changeStream) read() error {
 			return err
 		}
 
-		if caughtUp := m.GetCaughtUp(); caughtUp != nil {
-			s.onCaughtUp(caughtUp)
+		if m.GetCaughtUp() != nil {
+			address, rtt := s.calls.Describe(s.ctx)
+			s.log.Debug("following changes", "replica", address, "rtt", rtt)
 		}
 
 		// Request a freshness proof now, because a reset to another epoch can't be applied without
@@ -153,15 +153,6 @@ func (s *changeStream) read() error {
 			s.expectProof(s.bounds.proofTimeout())
 		}
 	}
-}
-
-// onCaughtUp handles the replica's notice that the stream has caught up. Queued record fetches can
-// now be sent on the stream.
-func (s *changeStream) onCaughtUp(_ *consentv1.WatchCaughtUp) {
-	address, rtt := s.calls.Describe(s.ctx)
-	s.log.Debug("following changes", "replica", address, "rtt", rtt)
-
-	close(s.acceptsFills)
 }
 
 // onProof handles a freshness proof of the given age, and sets the deadline for the next proof.
@@ -233,7 +224,6 @@ func (s *changeStream) write() {
 	// another is in flight, or during the retry delay. The zero Round's Done channel is nil.
 	var requested, queued <-chan struct{}
 	caughtUp := s.reader.caughtUp
-	acceptsFills := s.acceptsFills
 	round := new(freshness.Round)
 
 	for {
@@ -250,6 +240,7 @@ func (s *changeStream) write() {
 		case <-caughtUp:
 			caughtUp = nil
 			requested = s.rounds.Requested
+			queued = s.fills.queued
 		case <-requested:
 			round = s.rounds.Begin()
 			requested = nil
@@ -263,9 +254,6 @@ func (s *changeStream) write() {
 			round = new(freshness.Round)
 		case <-retry.C:
 			requested = s.rounds.Requested
-		case <-acceptsFills:
-			acceptsFills = nil
-			queued = s.fills.queued
 		case <-queued:
 			err = s.sendFills()
 		case <-s.ctx.Done():

@@ -120,8 +120,7 @@ func (w *watcher) run(ctx context.Context) {
 
 func (w *watcher) newStream(route context.Context) *changeStream {
 	s := &changeStream{
-		watcher:      w,
-		acceptsFills: make(chan struct{}),
+		watcher: w,
 		reader: reader{
 			cache:       w.cache,
 			tenants:     w.tenants,
