@@ -102,7 +102,7 @@ func (f *Replica) Watch(
 			case s.scriptsFills.Load():
 				s.Fills <- fills
 			default:
-				s.Send(declined(fills))
+				s.Send(Declined(fills))
 			}
 		}
 	}()
@@ -122,8 +122,8 @@ func (f *Replica) Watch(
 	}
 }
 
-// declined returns an empty response for each fill, as a replica does for a large record.
-func declined(fills *consentv1.WatchFills) *consentv1.WatchResponse {
+// Declined returns an empty response for each fill, as a replica does for a large record.
+func Declined(fills *consentv1.WatchFills) *consentv1.WatchResponse {
 	filled := &consentv1.WatchFilled{Id: fills.GetId()}
 	for range fills.GetRequests() {
 		filled.Responses = append(filled.Responses, &consentv1.FillResponse{})

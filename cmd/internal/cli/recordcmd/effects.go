@@ -154,8 +154,7 @@ func (w *recordWrite) repeatedText(
 		at := cli.TimeCell(r.GetEvent().GetOccurredAt())
 		isOfSameSource := known.Kind == sent.Kind && known.Evidence.Source == sent.Evidence.Source
 		isSame := func(form event.Event) bool {
-			return rules.IsReplayOf(&form, &known) ||
-				(isOfSameSource && rules.Restates(sent, &known))
+			return rules.IsReplayOf(&form, &known) || (isOfSameSource && rules.Restates(sent, &known))
 		}
 		switch {
 		case r.GetRevision() == w.reply.GetRevision():
