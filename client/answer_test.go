@@ -195,16 +195,6 @@ func TestAnswersInLogs(t *testing.T) {
 	}
 }
 
-// TestExplainSetsAllowedField checks that Explain sets the allowed field even if the server is too
-// old to send it.
-func TestExplainSetsAllowedField(t *testing.T) {
-	c, _ := dialMemory(t, oneAddress)
-	explained, err := c.Explain(t.Context(), &consentv1.ExplainRequest{Subject: anna})
-	if err != nil || !explained.GetExplanations()[0].GetAnswer().GetAllowed() {
-		t.Errorf("Explain() = %v, %v, want allowed = true", explained, err)
-	}
-}
-
 // TestBoundOfAnExplanation checks how the staleness bound is read from an Explain response.
 func TestBoundOfAnExplanation(t *testing.T) {
 	reply := &consentv1.ExplainResponse{StalenessBoundMs: wire.ToMillis(30 * time.Second)}

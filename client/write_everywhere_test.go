@@ -20,8 +20,11 @@ import (
 // boundedWrites counts the writes of replicas in which a write takes a given time to propagate.
 type boundedWrites struct{ committed, rejected atomic.Int64 }
 
-// dialWithBound returns a client of replicas that treat WAIT_FOR_EVERYWHERE like real ones.
-func dialWithBound(t *testing.T, takes time.Duration, isOld bool) (*Client, *boundedWrites) {
+// dialWithBound returns a client of replicas that treat WAIT_FOR_EVERYWHERE like real ones. If
+// omitsTime is set, their responses don't say how long a write takes to propagate.
+func dialWithBound(
+	t *testing.T, takes time.Duration, omitsTime bool,
+) (*Client, *boundedWrites) {
 	t.Helper()
 	resetCallPool(t)
 	tooShort, err := status.New(codes.InvalidArgument, "deadline too short").WithDetails(
@@ -37,7 +40,7 @@ func dialWithBound(t *testing.T, takes time.Duration, isOld bool) (*Client, *bou
 	c, replicas := dialMemory(t, eachReplica)
 	began := time.Now()
 	for _, r := range replicas {
-		if !isOld {
+		if !omitsTime {
 			r.everywhereWithin = durationpb.New(takes)
 		}
 		r.write = func(ctx context.Context, w *consentv1.WriteEventsRequest) error {
@@ -63,24 +66,25 @@ func everywhere(kind consentv1.EventKind) *consentv1.WriteEventsRequest {
 	return request
 }
 
-// TestEverywhereUnderAnyBound has bounds below and above the write timeout. A current server must
-// not have to reject the write, because it counts a rejection as a failed opt-out.
+// TestEverywhereUnderAnyBound has bounds below and above the write timeout. A server that reports
+// the time must not have to reject the write, because it counts a rejection as a failed
+// opt-out.
 func TestEverywhereUnderAnyBound(t *testing.T) {
 	for _, takes := range []time.Duration{2 * time.Second, 10 * time.Second, time.Hour} {
 		for _, kind := range []consentv1.EventKind{
 			consentv1.EventKind_EVENT_KIND_WITHDRAWN, consentv1.EventKind_EVENT_KIND_GRANTED,
 		} {
-			for _, isOld := range []bool{false, true} {
+			for _, omitsTime := range []bool{false, true} {
 				synctest.Test(t, func(t *testing.T) {
-					c, writes := dialWithBound(t, takes, isOld)
+					c, writes := dialWithBound(t, takes, omitsTime)
 					began := time.Now()
 					_, err := c.Write(t.Context(), everywhere(kind))
 
 					if took := time.Since(began); err != nil || took != takes {
-						t.Errorf("Write(%s), old server: %t = %v after %s, want nil after %s",
-							kind, isOld, err, took, takes)
+						t.Errorf("Write(%s), time omitted: %t = %v after %s, want nil after %s",
+							kind, omitsTime, err, took, takes)
 					}
-					if rejected := writes.rejected.Load(); !isOld && rejected > 0 {
+					if rejected := writes.rejected.Load(); !omitsTime && rejected > 0 {
 						t.Errorf("Write(%s) was rejected %d times, want never", kind, rejected)
 					}
 				})
