@@ -114,6 +114,7 @@ func keyOf(t *target, event targetEvent) eventKey {
 func (s *retractSummary) addPreview(ids int, comparison *consentv1.Comparison) {
 	if comparison == nil {
 		s.notCompared += ids
+		s.Incomplete = true
 	}
 
 	for _, id := range comparison.GetSubjects() {

@@ -94,7 +94,7 @@ func TestRecordSignalFailures(t *testing.T) {
 			"neither an opt-out nor a valid consent"},
 		{"a trial", "--tc-string C --dry-run", nil, cli.ExitDone,
 			"nothing was written (--dry-run)"},
-		{"an old server", "--tc-string C", status.Error(codes.Unimplemented, "unknown method"),
+		{"an unknown method", "--tc-string C", status.Error(codes.Unimplemented, "unknown method"),
 			cli.ExitFailed, "unknown method"},
 		{"a lost reply", "--tc-string C", status.Error(codes.Internal, "broken"),
 			cli.ExitFailed,
