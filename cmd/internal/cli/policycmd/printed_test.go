@@ -99,7 +99,7 @@ func TestPrintedPoliciesAreSafeToCopy(t *testing.T) {
 
 	policies := printedPolicies(t)
 	for _, path := range []string{
-		"docs/ads.md", "examples/shop/policy.yaml", "consent/example_test.go",
+		"docs/ads.md", "examples/shop/policy.yaml", "internal/rules/example_test.go",
 		"bench/steady/publisher.go",
 	} {
 		if policies[path] == nil {
