@@ -261,6 +261,12 @@ func (*faultyServer) GetPolicy(
 	return &consentv1.GetPolicyResponse{Policy: &consentv1.Policy{Document: policy}}, nil
 }
 
+func (*faultyServer) BeginImport(
+	context.Context, *consentv1.BeginImportRequest,
+) (*consentv1.BeginImportResponse, error) {
+	return &consentv1.BeginImportResponse{Number: 1}, nil
+}
+
 func (s *faultyServer) ImportEvents(stream consentv1.RecordService_ImportEventsServer) error {
 	first, err := stream.Recv()
 	for err == nil {

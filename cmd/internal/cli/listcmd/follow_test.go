@@ -371,7 +371,7 @@ func TestFollowUncoveredDenial(t *testing.T) {
 
 // denialServer accepts only blocking events while isFull is set, like a replica with a full disk.
 type denialServer struct {
-	consentv1.UnimplementedRecordServiceServer
+	importServer
 	refusal error
 	mu      sync.Mutex
 	isFull  bool

@@ -2,6 +2,7 @@ package listcmd
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -34,7 +35,7 @@ var flakyRevision = consent.Revision{Epoch: 1, Index: 1}.String()
 
 // flakyServer drops connections between chunks and tracks the rows that it has written.
 type flakyServer struct {
-	consentv1.UnimplementedRecordServiceServer
+	importServer
 	// broken returns the error to inject for a chunk. Chunks are numbered from 1 across all
 	// connections.
 	broken func(chunk int) error
@@ -204,9 +205,20 @@ func TestImportRefused(t *testing.T) {
 	}
 }
 
+// importServer is the base of the fake servers, which add ImportEvents.
+type importServer struct {
+	consentv1.UnimplementedRecordServiceServer
+}
+
+func (importServer) BeginImport(
+	context.Context, *consentv1.BeginImportRequest,
+) (*consentv1.BeginImportResponse, error) {
+	return &consentv1.BeginImportResponse{Number: 1}, nil
+}
+
 // fullServer rejects every row, as a server with a nearly full disk does for consents.
 type fullServer struct {
-	consentv1.UnimplementedRecordServiceServer
+	importServer
 	refusal error
 }
 

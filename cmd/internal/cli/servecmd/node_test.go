@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/clitest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -36,6 +37,7 @@ type startingCall struct {
 // callsWhileStarting returns requests and the responses expected from a replica that is waiting for
 // peers to bootstrap a cluster. Invalid requests still get their validation error.
 func callsWhileStarting() []startingCall {
+	const newest = uint32(version.NewestRules)
 	const (
 		permissions = "/consent.v1.PermissionService/"
 		records     = "/consent.v1.RecordService/"
@@ -131,18 +133,19 @@ func callsWhileStarting() []startingCall {
 			[]proto.Message{&consentv1.GetPolicyRequest{Version: -1}}},
 		{policies + "ListPolicies", notReady, []proto.Message{&consentv1.ListPoliciesRequest{}}},
 		{watch + "Watch", notReady, []proto.Message{&consentv1.WatchRequest{
-			Message: &consentv1.WatchRequest_Start{Start: &consentv1.WatchStart{}},
+			Message: &consentv1.WatchRequest_Start{Start: &consentv1.WatchStart{Rules: newest}},
 		}}},
 		{watch + "Watch", notReady, []proto.Message{&consentv1.WatchRequest{
 			Message: &consentv1.WatchRequest_Start{
-				Start: &consentv1.WatchStart{Epoch: 7, Position: 7},
+				Start: &consentv1.WatchStart{Epoch: 7, Position: 7, Rules: newest},
 			},
 		}}},
 		{watch + "Fill", notReady, []proto.Message{
-			&consentv1.FillRequest{Tenant: "default", Subject: "anna", Epoch: 7},
+			&consentv1.FillRequest{Tenant: "default", Subject: "anna", Epoch: 7, Rules: newest},
 		}},
-		{watch + "Fill", invalidArgument + "epoch: required when a position is set",
-			[]proto.Message{&consentv1.FillRequest{Tenant: "default", Subject: "anna"}}},
+		{watch + "Fill", invalidArgument + "epoch: required when a position is set", []proto.Message{
+			&consentv1.FillRequest{Tenant: "default", Subject: "anna", Rules: newest},
+		}},
 		{cluster + "GetClusterStatus", waitsForOthers,
 			[]proto.Message{&consentv1.GetClusterStatusRequest{}}},
 		{cluster + "RemoveMember", waitsForOthers,
