@@ -155,6 +155,6 @@ func TestBenchRemoveErasesIfPurgeIsDenied(t *testing.T) {
 	})
 	got := clitest.Run(t, "bench", "--addr", fakeAddr, "--remove")
 	if got.Code != cli.ExitDone || got.Stdout != "erased 7 ids of tenant bench\n" {
-		t.Errorf("bench --remove without the operate role = %+v, want success with 7 ids erased", got)
+		t.Errorf("bench --remove without the operate role = %+v, want 7 ids erased", got)
 	}
 }

@@ -37,13 +37,14 @@ type startingCall struct {
 // callsWhileStarting returns requests and the responses expected from a replica that is waiting for
 // peers to bootstrap a cluster. Invalid requests still get their validation error.
 func callsWhileStarting() []startingCall {
-	const newest = uint32(version.NewestRules)
 	const (
 		permissions = "/consent.v1.PermissionService/"
 		records     = "/consent.v1.RecordService/"
 		policies    = "/consent.v1.PolicyService/"
 		watch       = "/consent.v1.WatchService/"
 		cluster     = "/consent.v1.ClusterService/"
+
+		newest = uint32(version.NewestRules)
 	)
 	check := &consentv1.CheckRequest{Subject: "anna", Permissions: []string{"crm_storage"}}
 	withdrawal := &consentv1.Event{
@@ -143,9 +144,10 @@ func callsWhileStarting() []startingCall {
 		{watch + "Fill", notReady, []proto.Message{
 			&consentv1.FillRequest{Tenant: "default", Subject: "anna", Epoch: 7, Rules: newest},
 		}},
-		{watch + "Fill", invalidArgument + "epoch: required when a position is set", []proto.Message{
-			&consentv1.FillRequest{Tenant: "default", Subject: "anna", Rules: newest},
-		}},
+		{watch + "Fill", invalidArgument + "epoch: required when a position is set",
+			[]proto.Message{
+				&consentv1.FillRequest{Tenant: "default", Subject: "anna", Rules: newest},
+			}},
 		{cluster + "GetClusterStatus", waitsForOthers,
 			[]proto.Message{&consentv1.GetClusterStatusRequest{}}},
 		{cluster + "RemoveMember", waitsForOthers,
