@@ -162,8 +162,8 @@ func (c *comparison) ask(ctx context.Context) error {
 	if err != nil && !errors.Is(err, client.ErrInvalid) {
 		return err
 	}
-	if compared := reply.GetComparison(); compared != nil && !compared.GetAllChecksCompared() {
-		return people.ErrOldServer
+	if err := answerdiff.RequireAllChecks(reply.GetComparison()); err != nil {
+		return err
 	}
 	c.incomplete = c.incomplete || reply.GetComparison() == nil
 

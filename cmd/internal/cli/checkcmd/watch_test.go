@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -14,11 +15,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/client/consenttest"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
-	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 const watchPolicy = `
@@ -164,12 +166,12 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// TestWatchWithoutBuckets checks that watch detects a change when the replica returns no buckets,
-// as older versions do.
-func TestWatchWithoutBuckets(t *testing.T) {
+// TestWatchRequiresBuckets checks that watch fails if the replica returns no buckets, because it
+// would miss every opt-out.
+func TestWatchRequiresBuckets(t *testing.T) {
 	t.Parallel()
 	s := consenttest.Start(t, watchPolicy)
-	near, err := client.NewNearCache(client.NearOptions{Conn: s.Conn(), MaxBytes: watchCacheBytes})
+	near, err := client.NewNearCache(nearcache.Options{Conn: s.Conn(), MaxBytes: watchCacheBytes})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,18 +187,8 @@ func TestWatchWithoutBuckets(t *testing.T) {
 	if err := w.waitReady(t.Context(), clitest.Timeout); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.begin(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	clitest.Must(t, s.Addr, "record", "withdraw", "ben", "newsletter/email")
-	testwait.For(t, "the withdrawal", func() bool {
-		if err := w.readChanged(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		return strings.Contains(out.String(), `"subject":"ben","allowed":false,"reason":"WITHDRAWN"`)
-	})
-	if strings.Count(out.String(), `"change"`) != 1 {
-		t.Errorf("watch output = %q, want exactly one change", out.String())
+	if err := w.begin(t.Context()); !errors.Is(err, consent.ErrUpgrade) {
+		t.Errorf("begin() = %v, want ErrUpgrade", err)
 	}
 }
 

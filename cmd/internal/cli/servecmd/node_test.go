@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/clitest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -42,6 +43,8 @@ func callsWhileStarting() []startingCall {
 		policies    = "/consent.v1.PolicyService/"
 		watch       = "/consent.v1.WatchService/"
 		cluster     = "/consent.v1.ClusterService/"
+
+		newest = uint32(version.NewestRules)
 	)
 	check := &consentv1.CheckRequest{Subject: "anna", Permissions: []string{"crm_storage"}}
 	withdrawal := &consentv1.Event{
@@ -131,18 +134,20 @@ func callsWhileStarting() []startingCall {
 			[]proto.Message{&consentv1.GetPolicyRequest{Version: -1}}},
 		{policies + "ListPolicies", notReady, []proto.Message{&consentv1.ListPoliciesRequest{}}},
 		{watch + "Watch", notReady, []proto.Message{&consentv1.WatchRequest{
-			Message: &consentv1.WatchRequest_Start{Start: &consentv1.WatchStart{}},
+			Message: &consentv1.WatchRequest_Start{Start: &consentv1.WatchStart{Rules: newest}},
 		}}},
 		{watch + "Watch", notReady, []proto.Message{&consentv1.WatchRequest{
 			Message: &consentv1.WatchRequest_Start{
-				Start: &consentv1.WatchStart{Epoch: 7, Position: 7},
+				Start: &consentv1.WatchStart{Epoch: 7, Position: 7, Rules: newest},
 			},
 		}}},
 		{watch + "Fill", notReady, []proto.Message{
-			&consentv1.FillRequest{Tenant: "default", Subject: "anna", Epoch: 7},
+			&consentv1.FillRequest{Tenant: "default", Subject: "anna", Epoch: 7, Rules: newest},
 		}},
 		{watch + "Fill", invalidArgument + "epoch: required when a position is set",
-			[]proto.Message{&consentv1.FillRequest{Tenant: "default", Subject: "anna"}}},
+			[]proto.Message{
+				&consentv1.FillRequest{Tenant: "default", Subject: "anna", Rules: newest},
+			}},
 		{cluster + "GetClusterStatus", waitsForOthers,
 			[]proto.Message{&consentv1.GetClusterStatusRequest{}}},
 		{cluster + "RemoveMember", waitsForOthers,
