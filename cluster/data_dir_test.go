@@ -127,14 +127,15 @@ func wantOtherVersion(t *testing.T, o Options) {
 	n, err := Open(t.Context(), o)
 	if err == nil {
 		closeNode(t, n)
-		t.Fatal("Open(newer format) succeeded, want ErrDataDir")
+		t.Fatal("Open(newer format) succeeded, want datadir.ErrUnusable")
 	}
 	message := err.Error()
 	advised := strings.Contains(message, "run that version") ||
 		strings.Contains(message, "run the version that")
-	if !errors.Is(err, ErrDataDir) || !advised || containsAny(message, repairAdvice, "damaged") {
+	if !errors.Is(err, datadir.ErrUnusable) || !advised ||
+		containsAny(message, repairAdvice, "damaged") {
 		t.Errorf("Open(newer format) = %v, want %v advising to run the matching version",
-			err, ErrDataDir)
+			err, datadir.ErrUnusable)
 	}
 }
 
@@ -150,7 +151,7 @@ func TestLostFormatFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := Open(t.Context(), o)
-	wantError(t, err, ErrDataDir, "FORMAT is missing", repairAdvice)
+	wantError(t, err, datadir.ErrUnusable, "FORMAT is missing", repairAdvice)
 }
 
 // joiningNode returns a node that is bound to a cluster but hasn't started Raft.
@@ -247,11 +248,11 @@ func wantLostLog(t *testing.T, o Options, message string) {
 		n, err := Open(t.Context(), o)
 		if err == nil {
 			closeNode(t, n)
-			t.Fatal("Open() with a lost log succeeded, want ErrDataDir")
+			t.Fatal("Open() with a lost log succeeded, want datadir.ErrUnusable")
 		}
 		for _, part := range []string{message, "could vote twice", repairAdvice} {
-			if !errors.Is(err, ErrDataDir) || !strings.Contains(err.Error(), part) {
-				t.Errorf("Open() = %v, want %v containing %q", err, ErrDataDir, part)
+			if !errors.Is(err, datadir.ErrUnusable) || !strings.Contains(err.Error(), part) {
+				t.Errorf("Open() = %v, want %v containing %q", err, datadir.ErrUnusable, part)
 			}
 		}
 	}

@@ -89,9 +89,10 @@ func TestOldCopiesOfDisks(t *testing.T) {
 			}
 			c.wantLastCopy("n1", !how.snapshots)
 			c.stop("n1")
-			if _, err := Open(t.Context(), c.replicas["n1"].o); !errors.Is(err, ErrDataDir) ||
+			o := c.replicas["n1"].o
+			if _, err := Open(t.Context(), o); !errors.Is(err, datadir.ErrUnusable) ||
 				!strings.Contains(err.Error(), "cluster merge --data-dir") {
-				t.Errorf("Open(n1) = %v, want ErrDataDir with the merge command", err)
+				t.Errorf("Open(n1) = %v, want ErrUnusable with the merge command", err)
 			}
 			c.wantLastCopy("n1", !how.snapshots)
 
@@ -254,9 +255,9 @@ func TestOldCopyIsRefused(t *testing.T) {
 			}
 			r := c.replicas[id]
 			r.o.FS = old
-			if _, err := Open(t.Context(), r.o); !errors.Is(err, ErrDataDir) ||
+			if _, err := Open(t.Context(), r.o); !errors.Is(err, datadir.ErrUnusable) ||
 				!strings.Contains(err.Error(), "'consentd cluster remove n3'") {
-				t.Errorf("Open(old disk image) = %v, want ErrDataDir with removal instructions",
+				t.Errorf("Open(old disk image) = %v, want ErrUnusable with removal instructions",
 					err)
 			}
 			stop := c.node("n1").notes.StopOf("n3")
@@ -292,8 +293,8 @@ func TestOldCopyIsRefusedAfterRestarts(t *testing.T) {
 		c.waitReady("n1", "n2")
 		o := c.replicas["n3"].o
 		o.FS = old
-		if n, err := Open(t.Context(), o); !errors.Is(err, ErrDataDir) {
-			t.Errorf("Open(old disk image) = %v, %v, want ErrDataDir", n, err)
+		if n, err := Open(t.Context(), o); !errors.Is(err, datadir.ErrUnusable) {
+			t.Errorf("Open(old disk image) = %v, %v, want ErrUnusable", n, err)
 		}
 		c.stop("n1")
 		c.stop("n2")

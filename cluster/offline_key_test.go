@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
@@ -154,13 +155,13 @@ func wantKeyRefused(t *testing.T, o OfflineOptions) {
 
 	var backup bytes.Buffer
 	_, err := BackUpStopped(t.Context(), o, &backup)
-	wantError(t, err, ErrPseudonymKey, "--pseudonym-key-file")
+	wantError(t, err, datadir.ErrKeyUnusable, "--pseudonym-key-file")
 	if backup.Len() > 0 {
 		t.Errorf("failed BackUpStopped() wrote %d bytes, want 0", backup.Len())
 	}
 
 	_, _, err = ForceNewCluster(o, confirmAlways)
-	wantError(t, err, ErrPseudonymKey, "--pseudonym-key-file")
+	wantError(t, err, datadir.ErrKeyUnusable, "--pseudonym-key-file")
 	if after := filesOf(t, o.FS, "data"); after != before {
 		t.Errorf("data directory changed; got:\n%s\nwant:\n%s", after, before)
 	}

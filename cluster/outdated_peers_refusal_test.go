@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/consentd/consentd/cluster/internal/datadir"
+	"github.com/consentd/consentd/cluster/internal/membership/bootstrap"
 	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/released"
 	"github.com/consentd/consentd/internal/test/testnet"
@@ -54,8 +55,8 @@ func outdatedReport() *peerv1.ReportResponse {
 	return &peerv1.ReportResponse{Version: "v0", Rules: uint32(version.OldestRules - 1)}
 }
 
-// wantRefusal checks that New rejects the options with ErrOutdatedPeer and the given text, and
-// that it leaves the data directory unchanged.
+// wantRefusal checks that New rejects the options with bootstrap.ErrOutdatedPeer and the given
+// text, and that it leaves the data directory unchanged.
 func wantRefusal(t *testing.T, o Options, text string) {
 	t.Helper()
 	before := fileSums(t, o.DataDir)
@@ -64,7 +65,7 @@ func wantRefusal(t *testing.T, o Options, text string) {
 		closeNode(t, n)
 	}
 
-	wantError(t, err, ErrOutdatedPeer, text, oldestPeerRelease, "stop all replicas")
+	wantError(t, err, bootstrap.ErrOutdatedPeer, text, oldestPeerRelease, "stop all replicas")
 	if diff := cmp.Diff(before, fileSums(t, o.DataDir)); diff != "" {
 		t.Errorf("New() modified the data directory (-before +after):\n%s", diff)
 	}
@@ -116,7 +117,7 @@ func TestJoinOfOutdatedCluster(t *testing.T) {
 	if err == nil {
 		closeNode(t, n)
 	}
-	wantError(t, err, ErrOutdatedPeer, "n2 runs consentd v0")
+	wantError(t, err, bootstrap.ErrOutdatedPeer, "n2 runs consentd v0")
 }
 
 func fileSums(t *testing.T, dir string) map[string][sha256.Size]byte {

@@ -111,6 +111,10 @@ type PeerMuxOptions = peernet.Options
 //   - CA: the certificates of the cluster's dedicated CA.
 type TLSFiles = peernet.TLSFiles
 
+// ErrPlaintext is returned for connections to other machines without TLS, unless plaintext is
+// allowed explicitly.
+var ErrPlaintext = peernet.ErrPlaintext
+
 // PeerMux multiplexes Raft traffic and Peers RPCs on the peer port. Its methods are:
 //
 //   - Address returns the host:port at which other replicas reach this replica.

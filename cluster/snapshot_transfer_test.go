@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"github.com/consentd/consentd/cluster/internal/datadir"
 	"github.com/consentd/consentd/cluster/internal/snapshot"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -84,8 +85,8 @@ func TestStopDuringAnInstallation(t *testing.T) {
 		defer cancel()
 		disk.onNewLedger.Store(new(func() { cancel() }))
 		_, err := Open(ctx, c.replicas["l1"].o)
-		if !errors.Is(err, context.Canceled) || errors.Is(err, ErrDataDir) {
-			t.Fatalf("interrupted Open() = %v, want context.Canceled and not ErrDataDir", err)
+		if !errors.Is(err, context.Canceled) || errors.Is(err, datadir.ErrUnusable) {
+			t.Fatalf("interrupted Open() = %v, want context.Canceled and not ErrUnusable", err)
 		}
 		if !n.snapshots.HasStream(n.snapshots.Latest()) {
 			t.Error("HasStream() after an interrupted startup = false, want true")

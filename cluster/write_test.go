@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
@@ -34,7 +35,7 @@ func TestForwardedProposals(t *testing.T) {
 			return err
 		}
 		if err := propose(n, write); !errors.Is(err, consent.ErrNotWritten) ||
-			!errors.Is(err, ErrNotLeading) {
+			!errors.Is(err, election.ErrNotLeading) {
 			t.Errorf("Propose() on a follower = %v, want ErrNotWritten and ErrNotLeading", err)
 		}
 		if asked := n.Stats().Forwarded; asked != 0 {

@@ -220,7 +220,7 @@ func TestGroupBySubject(t *testing.T) {
 	out := writeList(t, "out.csv",
 		unsubscribedHeader+
 			"\nanna@EXAMPLE.org,,,,,2020-02-03 04:05:06,,,,\ncleo@example.org,,,,,,,,,\n")
-	g, err := GroupBySubject([]string{in, out}, mailchimpOptions)
+	g, err := groupFiles([]string{in, out}, mailchimpOptions)
 	if err != nil {
 		t.Fatal(err)
 	}

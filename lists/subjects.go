@@ -394,20 +394,6 @@ type subjectGroup struct {
 	err    error
 }
 
-// GroupBySubject merges the rows of each person. It returns the errors of Open and Next. Standard
-// input can't be read twice.
-func GroupBySubject(paths []string, o Options) (*SubjectGroups, error) {
-	r, err := Open(paths, o)
-	if err != nil {
-		return nil, err
-	}
-	g, err := r.GroupBySubject()
-	if err == nil && len(g.subjects) > 0 {
-		err = r.eachRow(g.addFirst)
-	}
-	return g, errors.Join(err, r.Close())
-}
-
 // GroupBySubject merges the rows of each person, and rewinds the reader. Standard input can't be
 // read twice.
 //

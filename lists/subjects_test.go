@@ -17,7 +17,7 @@ func TestGroupBySubjectInOrder(t *testing.T) {
 		"bert@example.org,B,2,,,2018-03-04 05:06:07,,,\n"+
 		"cleo@example.org,C,2,,,2018-03-04 05:06:07,,,\n"+
 		"anna@example.org,A,2,,,2020-03-04 05:06:07,,,\n")
-	complete := must[*SubjectGroups](t)(GroupBySubject([]string{path}, mailchimpOptions))
+	complete := must[*SubjectGroups](t)(groupFiles([]string{path}, mailchimpOptions))
 	r := openList(t, mailchimpOptions, path)
 	inOrder := must[*SubjectGroups](t)(r.GroupBySubject())
 	rows := readAll(t, r)
@@ -94,4 +94,17 @@ func TestPhoneCells(t *testing.T) {
 		"0171 5700006;01.02.2024;nicht mehr anrufen\n"), "no")
 	equal(t, "a remark that is a denial", outcomes(t, o, "Telefon;Einwilligung am\n"+
 		"0171 5700006 (nicht mehr anrufen);2024-01-02\n0171 5700007 abgemeldet;2024-01-02\n"), "no no")
+}
+
+// groupFiles merges the rows of each person in the files.
+func groupFiles(paths []string, o Options) (*SubjectGroups, error) {
+	r, err := Open(paths, o)
+	if err != nil {
+		return nil, err
+	}
+	g, err := r.GroupBySubject()
+	if err == nil && len(g.subjects) > 0 {
+		err = r.eachRow(g.addFirst)
+	}
+	return g, errors.Join(err, r.Close())
 }

@@ -33,16 +33,6 @@ func (c *Canada) Counts(now time.Time) bool {
 	return !updated.After(now.Add(MaxLead)) && now.Before(updated.AddDate(0, maxMonths, 0))
 }
 
-// Canada returns the section for Canada, and whether there is one.
-func (g *GPP) Canada() (c Canada, found bool, err error) {
-	text, found := g.Section(SectionCanada)
-	if !found {
-		return c, false, nil
-	}
-	c, err = ParseCanada(text)
-	return c, true, err
-}
-
 // ParseCanada parses the Canadian section of a GPP string.
 func ParseCanada(text string) (c Canada, err error) {
 	text, _, _ = strings.Cut(text, ".")

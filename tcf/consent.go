@@ -28,7 +28,6 @@ const (
 	listVersionAt    = 120
 	policyVersionAt  = 132
 	serviceAt        = 138
-	customTextsAt    = 139
 	featuresAt       = 140
 	consentsAt       = 152
 	interestsAt      = 176
@@ -167,24 +166,6 @@ func (c *Consent) CMP() (id, version, screen int) {
 	return c.number(cmpAt, 12), c.number(cmpVersionAt, 12), c.number(screenAt, 6)
 }
 
-// Code is a two-letter language or country code.
-type Code [2]byte
-
-// String returns the two-letter code.
-func (c Code) String() string { return string(c[:]) }
-
-func (c *Consent) code(at int) Code {
-	return Code{
-		byte('A' + c.number(at, letterBits)), byte('A' + c.number(at+letterBits, letterBits)),
-	}
-}
-
-// Language returns the language of the dialog.
-func (c *Consent) Language() Code { return c.code(languageAt) }
-
-// PublisherCountry returns the country whose law applies to the publisher, or AA if it is unknown.
-func (c *Consent) PublisherCountry() Code { return c.code(countryAt) }
-
 // ListVersion returns the version of the Global Vendor List that was shown.
 func (c *Consent) ListVersion() int { return c.number(listVersionAt, 12) }
 
@@ -194,9 +175,6 @@ func (c *Consent) PolicyVersion() int { return c.number(policyVersionAt, 6) }
 // IsServiceSpecific reports whether the TC string applies to a single site or app. Otherwise it is
 // invalid.
 func (c *Consent) IsServiceSpecific() bool { return c.core.bit(serviceAt) }
-
-// HasCustomTexts reports whether the dialog used non-standard texts.
-func (c *Consent) HasCustomTexts() bool { return c.core.bit(customTextsAt) }
 
 // OneTreatment reports whether purpose 1 wasn't disclosed, because the publisher's country requires
 // no consent for it.
@@ -220,17 +198,10 @@ func (c *Consent) PurposeInterest(purpose int) bool {
 // VendorConsent reports whether the person agreed to a vendor.
 func (c *Consent) VendorConsent(id int) bool { return c.vendorConsents.has(id) }
 
-// VendorInterest reports whether a vendor's legitimate interest was disclosed, and the person
-// didn't object.
-func (c *Consent) VendorInterest(id int) bool { return c.vendorInterests.has(id) }
-
 // Restriction returns the publisher's restrictions for a purpose and a vendor.
 func (c *Consent) Restriction(purpose, vendor int) Restriction {
 	return c.restrictions.of(purpose, vendor)
 }
-
-// ListsDisclosed reports whether the TC string has a disclosed vendors segment.
-func (c *Consent) ListsDisclosed() bool { return c.hasDisclosed }
 
 // Disclosed reports whether the TC string lists a vendor as disclosed.
 func (c *Consent) Disclosed(vendor int) bool { return c.disclosed.has(vendor) }
@@ -251,13 +222,3 @@ func (c *Consent) PublisherInterest(purpose int) bool {
 
 // CustomPurposes returns the number of purposes that the publisher defined itself.
 func (c *Consent) CustomPurposes() int { return c.customPurposes }
-
-// CustomConsent reports whether the person agreed to a purpose that the publisher defined.
-func (c *Consent) CustomConsent(id int) bool {
-	return c.publisher.listed(customPurposesAt+purposeBits, c.customPurposes, id)
-}
-
-// CustomInterest is like PublisherInterest, but for a publisher-defined purpose.
-func (c *Consent) CustomInterest(id int) bool {
-	return c.publisher.listed(customPurposesAt+purposeBits+c.customPurposes, c.customPurposes, id)
-}

@@ -95,11 +95,11 @@ func number(b bool) int {
 
 func contentOf(c *Consent) content {
 	got := content{
-		Updated: c.Updated(), Language: c.Language().String(), List: c.ListVersion(),
+		Updated: c.Updated(), Language: c.letters(languageAt), List: c.ListVersion(),
 		Policy: c.PolicyVersion(), Service: number(c.IsServiceSpecific()),
 		Features: listed(13, c.Feature), Consent: listed(25, c.PurposeConsent),
 		Interest: listed(25, c.PurposeInterest), P1: number(c.OneTreatment()),
-		Country: c.PublisherCountry().String(), Vendors: listed(2100, c.VendorConsent),
+		Country: c.letters(countryAt), Vendors: listed(2100, c.VendorConsent),
 		VendorsLI: listed(2100, c.VendorInterest), Disclosed: listed(2100, c.Disclosed),
 	}
 	got.CMP[0], got.CMP[1], got.CMP[2] = c.CMP()
@@ -336,4 +336,46 @@ func ask(c *Consent) {
 		c.CustomInterest(id)
 		c.VendorInterest(id)
 	}
+}
+
+// The methods below read fields that no decision needs, so that tests can compare whole strings.
+
+// letters returns the two-letter language or country code at a bit offset.
+func (c *Consent) letters(at int) string {
+	first, second := c.number(at, letterBits), c.number(at+letterBits, letterBits)
+	return string([]byte{byte('A' + first), byte('A' + second)})
+}
+
+// VendorInterest reports whether a vendor's legitimate interest was disclosed, and the person
+// didn't object.
+func (c *Consent) VendorInterest(id int) bool { return c.vendorInterests.has(id) }
+
+// CustomConsent reports whether the person agreed to a purpose that the publisher defined.
+func (c *Consent) CustomConsent(id int) bool {
+	return c.publisher.listed(customPurposesAt+purposeBits, c.customPurposes, id)
+}
+
+// CustomInterest is like PublisherInterest, but for a publisher-defined purpose.
+func (c *Consent) CustomInterest(id int) bool {
+	return c.publisher.listed(customPurposesAt+purposeBits+c.customPurposes, c.customPurposes, id)
+}
+
+// EU parses the EU section, which is a TC string. found is false if the section is absent.
+func (g *GPP) EU() (c Consent, found bool, err error) {
+	text, found := g.Section(SectionEU)
+	if !found {
+		return c, false, nil
+	}
+	c, err = Parse(text)
+	return c, true, err
+}
+
+// Canada returns the section for Canada, and whether there is one.
+func (g *GPP) Canada() (c Canada, found bool, err error) {
+	text, found := g.Section(SectionCanada)
+	if !found {
+		return c, false, nil
+	}
+	c, err = ParseCanada(text)
+	return c, true, err
 }

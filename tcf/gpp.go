@@ -102,16 +102,6 @@ func (g *GPP) Section(id Section) (text string, found bool) {
 	return "", false
 }
 
-// EU parses the EU section, which is a TC string. found is false if the section is absent.
-func (g *GPP) EU() (c Consent, found bool, err error) {
-	text, found := g.Section(SectionEU)
-	if !found {
-		return c, false, nil
-	}
-	c, err = Parse(text)
-	return c, true, err
-}
-
 // ranges returns an iterator over the section ids in the header.
 func (g *GPP) ranges() idRanges {
 	in := cursor{segment: g.header, at: gppRangesAt}

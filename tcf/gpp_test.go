@@ -190,14 +190,6 @@ func TestSectionHeaderChangesNoOptOut(t *testing.T) {
 	})
 }
 
-func TestGPC(t *testing.T) {
-	for header, want := range map[string]bool{"1": true, "": false, "0": false, "true": false} {
-		if IsGPC(header) != want {
-			t.Errorf("IsGPC(%q) = %t, want %t", header, !want, want)
-		}
-	}
-}
-
 // TestCanada parses a Canadian section whose purposes cycle through express consent, implied
 // consent and objection.
 func TestCanada(t *testing.T) {

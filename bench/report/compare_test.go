@@ -236,7 +236,7 @@ func TestComparisonIsWritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	compareGolden(t, "comparison.table", table.String())
-	if err := c.WriteJSON(&text); err != nil {
+	if err := json.NewEncoder(&text).Encode(c); err != nil {
 		t.Fatal(err)
 	}
 	var got Comparison
@@ -244,7 +244,7 @@ func TestComparisonIsWritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(c, &got); diff != "" {
-		t.Errorf("WriteJSON() round trip mismatch (-want +got):\n%s", diff)
+		t.Errorf("JSON round trip mismatch (-want +got):\n%s", diff)
 	}
 }
 

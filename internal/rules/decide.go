@@ -2,7 +2,6 @@ package rules
 
 import (
 	"cmp"
-	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules/event"
@@ -335,10 +334,4 @@ func Instant(now consent.Time) Interval { return Interval{now, now} }
 // Clamp limits a local clock reading to the interval.
 func (i Interval) Clamp(now consent.Time) consent.Time {
 	return min(max(now, i.Earliest), i.Latest)
-}
-
-// AtLatest converts a local clock reading to the time on the fastest clock: i.Latest plus the
-// reading's sub-millisecond part. Cache lifetimes are measured from the result.
-func (i Interval) AtLatest(now time.Time) time.Time {
-	return now.Add(time.Duration(i.Latest-consent.TimeOf(now)) * time.Millisecond)
 }

@@ -49,11 +49,6 @@ func (d *BatchDecider) Reset(p *policy.Permission, q Question) {
 	}
 }
 
-// Decide returns the same result as the package-level Decide.
-func (d *BatchDecider) Decide(r Record, now consent.Time) consent.Decision {
-	return d.DecideWithin(r, Instant(now))
-}
-
 // DecideWithin returns the same result as the package-level DecideWithin.
 func (d *BatchDecider) DecideWithin(r Record, now Interval) consent.Decision {
 	// Cached decisions are valid only for unexpired consents.

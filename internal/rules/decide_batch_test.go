@@ -133,3 +133,8 @@ purposes:
 			"returns %+v)", got, Decide(p, erased, Question{}, onDay(3)))
 	}
 }
+
+// Decide is DecideWithin for an exact time.
+func (d *BatchDecider) Decide(r Record, now consent.Time) consent.Decision {
+	return d.DecideWithin(r, Instant(now))
+}

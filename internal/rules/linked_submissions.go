@@ -41,9 +41,8 @@ type LinkedHistory interface {
 	StoredTime(key LookupKey) consent.Time
 }
 
-// Served returns the merged record from which the id's checks are answered. It is like
-// Record.LinkedWith, but detects replays from the histories, so hash evictions and collisions can't
-// affect decisions.
+// Served returns the merged record from which the id's checks are answered. It detects replays from
+// the histories, so hash evictions and collisions can't affect decisions.
 func (id LinkedID) Served(others []LinkedID, t *policy.Tenant) Record {
 	r := slices.Clone(id.Record)
 	own := newOwnSubmissions(id, t.Names)

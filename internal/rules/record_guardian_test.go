@@ -19,7 +19,7 @@ func TestEndlessRefusalInEachOrderOfIDs(t *testing.T) {
 	for _, refusal := range []event.Event{refusalOn(2), refusalOn(2, email)} {
 		refused := FoldHistory([]event.Event{refusal}, genContext)
 		for order, others := range [][]Record{{withAge, refused}, {refused, withAge}} {
-			r := own.LinkedWith(others, genTenant(true))
+			r := own.linkedWith(others, genTenant(true))
 			if d := Decide(p, r, Question{}, onDay(20)); d.Reason != consent.ReasonMinorNoGuardian {
 				t.Errorf("link order %d, refusal scope %v: Decide().Reason = %v, want "+
 					"MINOR_NO_GUARDIAN", order, refusal.Scope, d.Reason)

@@ -23,7 +23,7 @@ func TestBorrowedRevocationLiftsNothingElse(t *testing.T) {
 
 	objected := FoldHistory([]event.Event{ev(event.Objected, 1)}, w.c)
 	lifted := FoldHistory([]event.Event{ev(event.Withdrawn, 2), ev(event.ObjectionLifted, 3)}, w.c)
-	served := EmptyRecord(w.c).LinkedWith([]Record{lifted}, tenant)
+	served := EmptyRecord(w.c).linkedWith([]Record{lifted}, tenant)
 	if d := Decide(p, served, Question{}, onDay(4)); !d.Allowed {
 		t.Fatalf("Decide() after the revocation = DENY %v, want ALLOW", d.Reason)
 	}

@@ -396,19 +396,6 @@ func (r Record) WithErasedSubmissions(c FoldContext) Record {
 	return f.record
 }
 
-// LinkedWith merges the records of linked ids into the record that checks read. The result includes
-// when their consents were submitted. If a check passes an alias under which one of them was
-// replayed, the replay can then be dated back to that time.
-func (r Record) LinkedWith(others []Record, t *policy.Tenant) Record {
-	for _, other := range others {
-		r = r.WithDenialsOf(other, t)
-	}
-
-	// Add the linked ids' reference hashes only after merging, because the list is bounded, and
-	// they may evict r's own hashes.
-	return r.withSubmissionsOf(others...)
-}
-
 // withSubmissionsOf returns the record with the times of other ids' submissions and revocations. It
 // returns r itself if they have none.
 func (r Record) withSubmissionsOf(others ...Record) Record {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // TestUsedForms checks that using a one-time consent under one id also consumes the same form under
@@ -87,8 +88,8 @@ func TestUsedForms(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			there, here := FoldHistory(tt.there, genContext), FoldHistory(tt.here, genContext)
-			served := here.LinkedWith([]Record{there}, tenant)
-			third := Record(nil).LinkedWith([]Record{there}, tenant)
+			served := here.linkedWith([]Record{there}, tenant)
+			third := Record(nil).linkedWith([]Record{there}, tenant)
 			for name, r := range map[string]Record{
 				"linked": served, "named together": here.WithDenialsOf(there, tenant),
 				"again": served.WithDenialsOf(there, tenant), "after a third id": served.WithDenialsOf(third, tenant),
@@ -110,4 +111,17 @@ func TestUsedForms(t *testing.T) {
 			}
 		})
 	}
+}
+
+// linkedWith merges the records of linked ids into the record that checks read. The result includes
+// when their consents were submitted. If a check passes an alias under which one of them was
+// replayed, the replay can then be dated back to that time.
+func (r Record) linkedWith(others []Record, t *policy.Tenant) Record {
+	for _, other := range others {
+		r = r.WithDenialsOf(other, t)
+	}
+
+	// Add the linked ids' reference hashes only after merging, because the list is bounded, and
+	// they may evict r's own hashes.
+	return r.withSubmissionsOf(others...)
 }

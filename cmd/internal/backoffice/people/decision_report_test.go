@@ -315,7 +315,7 @@ func TestCustomerOptsOut(t *testing.T) {
 	tenant.write(t, sale, proven(1, news), left)
 
 	file := tenant.read(t, anna)
-	words, err := file.Renderer("en")
+	words, err := newRenderer("en", file.Zone, file.policy.Policy)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -400,7 +400,7 @@ func TestChildAsCustomer(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			words, _ := held.Renderer("en")
+			words, _ := newRenderer("en", held.Zone, held.policy.Policy)
 			text := words.DecisionReport(ruling)
 			if text.Answer != "No" || !strings.Contains(text.Why, "12 years old") ||
 				!strings.Contains(text.Source, "recital 38") || (ruling.Then != nil) != isLater {
