@@ -3,22 +3,18 @@
 package answerdiff
 
 import (
-	"errors"
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// ErrOldServer is returned when a server compared only some of the checks.
-var ErrOldServer = errors.New("the server is too old to compare the answers of all checks: " +
-	"upgrade the replicas")
-
-// RequireAllChecks returns ErrOldServer if a comparison omits checks, because a preview could then
-// miss an overridden opt-out. It accepts nil, which means that nothing was compared.
+// RequireAllChecks returns apierrors.ErrOldServer if a comparison omits checks, because a preview
+// could then miss an overridden opt-out. It accepts nil, which means that nothing was compared.
 func RequireAllChecks(c *consentv1.Comparison) error {
 	if c != nil && !c.GetAllChecksCompared() {
-		return ErrOldServer
+		return apierrors.ErrOldServer
 	}
 	return nil
 }

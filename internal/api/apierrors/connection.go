@@ -6,6 +6,9 @@ import (
 )
 
 var (
+	// ErrOldServer is returned when the response of an old server lacks data that an answer needs.
+	ErrOldServer = errors.New("the server is too old to give a complete answer: " +
+		"upgrade the replicas and sidecars")
 	// ErrSilent is wrapped by the error of a call that the SDK aborted because its server had
 	// stopped responding.
 	ErrSilent = errors.New("the replica isn't responding")

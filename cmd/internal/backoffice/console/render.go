@@ -26,6 +26,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/apierrors"
 )
 
 //go:embed assets pages
@@ -256,7 +257,7 @@ var failures = []struct {
 	{"invalid", http.StatusBadRequest, []error{client.ErrInvalid, client.ErrUnknownPermission}},
 	{"policy", http.StatusNotFound, []error{consent.ErrUnknownTenant, consent.ErrUnknownVersion}},
 	{"no callers", http.StatusForbidden, []error{ErrNoCallers}},
-	{"old server", http.StatusNotImplemented, []error{people.ErrOldServer}},
+	{"old server", http.StatusNotImplemented, []error{apierrors.ErrOldServer}},
 }
 
 // kindUnavailable is the error kind for an unavailable server.

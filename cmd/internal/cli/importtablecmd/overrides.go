@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/answerdiff"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/lib/wording"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -37,7 +38,7 @@ var errNotCompared = errors.New("the server compared no answers, because the rol
 
 // findOverrides previews the table's consents at the server. A failure only makes the result
 // incomplete, because the rest of the dry run needs no access to the records. The only error
-// is answerdiff.ErrOldServer.
+// is apierrors.ErrOldServer.
 func (j *job) findOverrides(ctx context.Context) (*overrides, error) {
 	ctx = cli.ExtraCall(ctx)
 	found := &overrides{People: map[string]int{}}
@@ -81,7 +82,7 @@ func (j *job) findOverrides(ctx context.Context) (*overrides, error) {
 		err = flush()
 	}
 
-	if errors.Is(err, answerdiff.ErrOldServer) {
+	if errors.Is(err, apierrors.ErrOldServer) {
 		return nil, err
 	}
 	if err != nil {

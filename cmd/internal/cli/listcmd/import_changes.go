@@ -9,13 +9,13 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/importer"
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/api/answerdiff"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/rules/impact"
 	"github.com/consentd/consentd/lists"
 )
 
 // compareAnswers finds the decisions that the import would change, in a second pass after the dry
-// run. It returns answerdiff.ErrOldServer. Other errors only leave the result incomplete.
+// run. It returns apierrors.ErrOldServer. Other errors only leave the result incomplete.
 func (i *importRun) compareAnswers(
 	ctx context.Context, server *client.Client,
 ) (*importer.Changes, error) {
@@ -25,7 +25,7 @@ func (i *importRun) compareAnswers(
 	options := importer.Options{Tenant: i.cli.NamedTenant()}
 	ctx = cli.ExtraCall(ctx)
 	changes, err := importer.Compare(ctx, server, i.list, options, func(*lists.Row) {})
-	if errors.Is(err, answerdiff.ErrOldServer) {
+	if errors.Is(err, apierrors.ErrOldServer) {
 		return nil, err
 	}
 	return changes, nil

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/api/answerdiff"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/impact"
@@ -141,9 +141,9 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 	// Outside a dry run, the policy has already been applied, so partial counts aren't fatal.
 	if hasCounts := reply.GetOpened() != nil; hasCounts && !reply.GetAllParametersCompared() {
 		if f.dryRun {
-			return answerdiff.ErrOldServer
+			return apierrors.ErrOldServer
 		}
-		c.Messagef("warning: more decisions may have changed: %v", answerdiff.ErrOldServer)
+		c.Messagef("warning: more decisions may have changed: %v", apierrors.ErrOldServer)
 	}
 
 	out := newApplyOutput(reply, f.dryRun)

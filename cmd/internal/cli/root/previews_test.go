@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/api/answerdiff"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/test/clitest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -125,7 +125,7 @@ func TestPartialPreviewsFail(t *testing.T) {
 		clitest.Must(t, addr, args...)
 
 		got := clitest.Ask(t, partial, args...)
-		want := answerdiff.ErrOldServer.Error()
+		want := apierrors.ErrOldServer.Error()
 		if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, want) {
 			t.Errorf("%s --dry-run = %+v, want exit code 1 and %q", command, got, want)
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/backoffice/importer"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/api/answerdiff"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/rules/impact"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -71,7 +71,7 @@ func Preview(ctx context.Context, c *cli.Context, number uint64) error {
 		return err
 	}
 	if !reply.GetAllChecksCompared() {
-		return answerdiff.ErrOldServer
+		return apierrors.ErrOldServer
 	}
 
 	out := Output{

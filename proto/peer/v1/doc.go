@@ -1,0 +1,3 @@
+// Package peerv1 provides the generated messages and gRPC stubs of the calls between replicas.
+// Applications don't use them.
+package peerv1
