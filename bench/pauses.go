@@ -63,12 +63,12 @@ func runEmpty(
 // attributed to noise.
 const maxMachineFactor = 2
 
-// DueToMachine reports whether the load generator's machine, rather than the server, is to blame
+// dueToMachine reports whether the load generator's machine, rather than the server, is to blame
 // for missed latency thresholds. All of the following must hold:
 //   - The empty handler misses the thresholds too.
 //   - The server's p99 is at most twice the handler's.
 //   - The server's median is within the thresholds, or at most twice the handler's.
-func DueToMachine(slo []report.Threshold, server, empty report.Latency) bool {
+func dueToMachine(slo []report.Threshold, server, empty report.Latency) bool {
 	meets := func(l report.Latency) bool {
 		return (&report.Report{Runs: []report.Result{{Rate: 1, Latency: l}}}).Judge(slo)
 	}
@@ -113,7 +113,7 @@ func (s *search) explainMiss(ctx context.Context) error {
 	empty := s.latency(&r.Runs[0])
 	answeredAll := reachedRate(run) && run.Errors+run.Dropped == 0
 	reason := "the server"
-	if answeredAll && DueToMachine(percentiles(s.slo), server, empty) {
+	if answeredAll && dueToMachine(percentiles(s.slo), server, empty) {
 		reason = "this machine"
 	}
 

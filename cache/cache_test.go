@@ -52,7 +52,7 @@ func open(t *testing.T, o Options) *Cache {
 }
 
 func TestNewRejectsInvalidSizes(t *testing.T) {
-	for _, bytes := range []int64{-1, MinBytes - 1, MostBytes + 1, math.MaxInt64} {
+	for _, bytes := range []int64{-1, MinBytes - 1, mostBytes + 1, math.MaxInt64} {
 		if _, err := New(Options{
 			MaxBytes: bytes,
 			Fill: func(context.Context, FillRequest) (FillResult, error) {

@@ -287,7 +287,7 @@ func TestHitAllocatesNothing(t *testing.T) {
 // TestPrefetchChangesNothing calls Prefetch on an empty cache, with too many subjects, and after
 // Close. Prefetch must not affect later lookups or the counters.
 func TestPrefetchChangesNothing(t *testing.T) {
-	subjects := make([]string, MaxPrefetch+1)
+	subjects := make([]string, maxPrefetch+1)
 	for i := range subjects {
 		subjects[i] = fmt.Sprint("subject ", i)
 	}
@@ -329,7 +329,7 @@ func TestPeekEach(t *testing.T) {
 		bucket := uint32(n % buckets)
 		return FillResult{Revision: w.AtLeast, Bucket: bucket, Record: rules.Record{n}}, nil
 	})
-	subjects := make([]string, 2*MaxPrefetch+3)
+	subjects := make([]string, 2*maxPrefetch+3)
 	for i := range subjects {
 		subjects[i] = strings.Repeat("a", i+1)
 	}

@@ -12,12 +12,13 @@ import (
 	"github.com/consentd/consentd/lists/internal/xlsx"
 )
 
-// AddedColumn is the name prefix of the columns that consentd adds to a list. They only reflect
+// addedColumn is the name prefix of the columns that consentd adds to a list. They only reflect
 // stored records, so they are ignored when the list is read again.
-const AddedColumn = "consentd: "
+const addedColumn = "consentd: "
 
 func isAddedColumn(name string) bool {
-	return strings.HasPrefix(strings.ToLower(strings.TrimSpace(name)), strings.TrimSpace(AddedColumn))
+	name = strings.ToLower(strings.TrimSpace(name))
+	return strings.HasPrefix(name, strings.TrimSpace(addedColumn))
 }
 
 // Output is the format for writing a list back: a workbook if the input was one, or else CSV with
@@ -113,7 +114,7 @@ type OutputWriter struct {
 func (o *Output) NewWriter(w io.Writer, isASCII bool, added ...string) (*OutputWriter, error) {
 	header := slices.Clone(o.header)
 	for _, name := range added {
-		header = append(header, AddedColumn+name)
+		header = append(header, addedColumn+name)
 	}
 	if o.noHeader && len(added) == 0 {
 		header = nil

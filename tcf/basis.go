@@ -163,13 +163,13 @@ func (c *Consent) PublisherBasis(purpose int) Basis {
 
 // Errors for well-formed TC strings whose consents aren't valid.
 var (
-	ErrGlobal = errors.New("tcf: the consent string isn't service-specific (global scope)")
+	errGlobal = errors.New("tcf: the consent string isn't service-specific (global scope)")
 	ErrTooOld = errors.New("tcf: the consent string is older than 13 months: ask for " +
 		"consent again")
 	ErrFuture = errors.New("tcf: the consent string is dated more than a day ahead: check " +
 		"the clocks")
-	ErrPolicy      = errors.New("tcf: outdated TCF policy version: update the CMP")
-	ErrUndisclosed = errors.New("tcf: missing disclosed vendors segment (required since TCF 2.3)")
+	errPolicy      = errors.New("tcf: outdated TCF policy version: update the CMP")
+	errUndisclosed = errors.New("tcf: missing disclosed vendors segment (required since TCF 2.3)")
 )
 
 // MaxLead is how far in the future a valid consent string may be dated, to allow for clock skew and
@@ -195,14 +195,14 @@ func (c *Consent) Valid(now time.Time) error {
 	const firstPolicy4 = 4
 	made := c.Updated()
 	switch {
-	case !c.IsServiceSpecific():
-		return ErrGlobal
+	case !c.isServiceSpecific():
+		return errGlobal
 	case made.After(now.Add(MaxLead)):
 		return ErrFuture
-	case c.PolicyVersion() < firstPolicy4 && !made.Before(policy4Since):
-		return ErrPolicy
+	case c.policyVersion() < firstPolicy4 && !made.Before(policy4Since):
+		return errPolicy
 	case !c.hasDisclosed && !made.Before(disclosureSince):
-		return ErrUndisclosed
+		return errUndisclosed
 	case !now.Before(c.Expiry()):
 		return ErrTooOld
 	default:

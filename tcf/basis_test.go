@@ -103,8 +103,8 @@ func TestValid(t *testing.T) {
 		{"after 13 months", "N1", time.Date(2027, time.July, 2, 0, 0, 0, 0, time.UTC), ErrTooOld},
 		{"in the last month", "N1", time.Date(2027, time.June, 30, 0, 0, 0, 0, time.UTC), nil},
 		{"before it was made", "N1", june2026.AddDate(0, -1, 0), ErrFuture},
-		{"for several sites", "T2", june2026, ErrGlobal},
-		{"of an old policy", "T1", june2026, ErrPolicy},
+		{"for several sites", "T2", june2026, errGlobal},
+		{"of an old policy", "T1", june2026, errPolicy},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			c, err := Parse(vectorNamed(t, tt.text))
@@ -126,7 +126,7 @@ func TestDisclosureIsRequired(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := c.Valid(june2026); !errors.Is(err, ErrUndisclosed) {
+	if err := c.Valid(june2026); !errors.Is(err, errUndisclosed) {
 		t.Errorf("Valid() without disclosed vendors = %v, want ErrUndisclosed", err)
 	}
 }

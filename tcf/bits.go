@@ -3,9 +3,9 @@ package tcf
 import "strings"
 
 const (
-	// MaxBytes is the maximum length of a consent string. In practice, they are less than half as
+	// maxBytes is the maximum length of a consent string. In practice, they are less than half as
 	// long.
-	MaxBytes = 8 << 10
+	maxBytes = 8 << 10
 
 	charBits = 6 // bits per base64url character
 	invalid  = 0xff
@@ -42,7 +42,7 @@ func newSegment(text string) (segment, error) {
 	}
 
 	if all == invalid {
-		return "", ErrCharacter
+		return "", errCharacter
 	}
 	return segment(text), nil
 }

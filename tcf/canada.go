@@ -43,7 +43,7 @@ func ParseCanada(text string) (c Canada, err error) {
 
 	in := cursor{segment: core}
 	if in.take(charBits) != canadaVersion {
-		return c, ErrSection
+		return c, errSection
 	}
 
 	// Try both encodings of vendor ranges, because older CMPs use the TC string encoding instead of

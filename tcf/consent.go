@@ -8,13 +8,13 @@ import (
 
 // Errors for malformed consent strings.
 var (
-	ErrEmpty     = errors.New("tcf: the consent string is empty")
-	ErrTooLong   = errors.New("tcf: the consent string is longer than 8 KiB")
-	ErrCharacter = errors.New("tcf: invalid base64url character, such as a space or a URL " +
+	errEmpty     = errors.New("tcf: the consent string is empty")
+	errTooLong   = errors.New("tcf: the consent string is longer than 8 KiB")
+	errCharacter = errors.New("tcf: invalid base64url character, such as a space or a URL " +
 		"escape: send the string URL-decoded")
-	ErrVersion   = errors.New("tcf: unsupported TC string version: expected version 2 (prefix C)")
+	errVersion   = errors.New("tcf: unsupported TC string version: expected version 2 (prefix C)")
 	ErrTruncated = errors.New("tcf: the consent string is truncated")
-	ErrSegment   = errors.New("tcf: the consent string has a duplicate or unknown segment")
+	errSegment   = errors.New("tcf: the consent string has a duplicate or unknown segment")
 )
 
 // Bit offsets of the core segment's fields.
@@ -68,11 +68,11 @@ type Consent struct {
 func Parse(text string) (c Consent, err error) {
 	switch {
 	case text == "":
-		return c, ErrEmpty
-	case len(text) > MaxBytes:
-		return c, ErrTooLong
+		return c, errEmpty
+	case len(text) > maxBytes:
+		return c, errTooLong
 	case !strings.HasPrefix(text, "C"):
-		return c, ErrVersion
+		return c, errVersion
 	}
 
 	core, rest, more := strings.Cut(text, ".")
@@ -110,7 +110,7 @@ func (c *Consent) parseSegment(text string) error {
 	switch in.take(segmentTypeBits) {
 	case typeDisclosed:
 		if c.hasDisclosed {
-			return ErrSegment
+			return errSegment
 		}
 		in.takeVendors(&c.disclosed)
 		c.hasDisclosed = true
@@ -118,7 +118,7 @@ func (c *Consent) parseSegment(text string) error {
 		// The allowed-vendors segment is obsolete, so ignore it.
 	case typePublisher:
 		if c.publisher != "" {
-			return ErrSegment
+			return errSegment
 		}
 
 		// Each purpose has two bits: consent and legitimate interest.
@@ -127,7 +127,7 @@ func (c *Consent) parseSegment(text string) error {
 		in.skip(2 * c.customPurposes)
 		c.publisher = part
 	default:
-		return ErrSegment
+		return errSegment
 	}
 
 	if in.short {
@@ -169,12 +169,12 @@ func (c *Consent) CMP() (id, version, screen int) {
 // ListVersion returns the version of the Global Vendor List that was shown.
 func (c *Consent) ListVersion() int { return c.number(listVersionAt, 12) }
 
-// PolicyVersion returns the version of the framework's policy: 4 for TCF 2.2.
-func (c *Consent) PolicyVersion() int { return c.number(policyVersionAt, 6) }
+// policyVersion returns the version of the framework's policy: 4 for TCF 2.2.
+func (c *Consent) policyVersion() int { return c.number(policyVersionAt, 6) }
 
-// IsServiceSpecific reports whether the TC string applies to a single site or app. Otherwise it is
+// isServiceSpecific reports whether the TC string applies to a single site or app. Otherwise it is
 // invalid.
-func (c *Consent) IsServiceSpecific() bool { return c.core.bit(serviceAt) }
+func (c *Consent) isServiceSpecific() bool { return c.core.bit(serviceAt) }
 
 // OneTreatment reports whether purpose 1 wasn't disclosed, because the publisher's country requires
 // no consent for it.
@@ -203,8 +203,8 @@ func (c *Consent) Restriction(purpose, vendor int) Restriction {
 	return c.restrictions.of(purpose, vendor)
 }
 
-// Disclosed reports whether the TC string lists a vendor as disclosed.
-func (c *Consent) Disclosed(vendor int) bool { return c.disclosed.has(vendor) }
+// isDisclosed reports whether the TC string lists a vendor as disclosed.
+func (c *Consent) isDisclosed(vendor int) bool { return c.disclosed.has(vendor) }
 
 // HasPublisher reports whether the TC string has a publisher purposes segment.
 func (c *Consent) HasPublisher() bool { return c.publisher != "" }

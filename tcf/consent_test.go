@@ -96,11 +96,11 @@ func number(b bool) int {
 func contentOf(c *Consent) content {
 	got := content{
 		Updated: c.Updated(), Language: c.letters(languageAt), List: c.ListVersion(),
-		Policy: c.PolicyVersion(), Service: number(c.IsServiceSpecific()),
+		Policy: c.policyVersion(), Service: number(c.isServiceSpecific()),
 		Features: listed(13, c.Feature), Consent: listed(25, c.PurposeConsent),
 		Interest: listed(25, c.PurposeInterest), P1: number(c.OneTreatment()),
 		Country: c.letters(countryAt), Vendors: listed(2100, c.VendorConsent),
-		VendorsLI: listed(2100, c.VendorInterest), Disclosed: listed(2100, c.Disclosed),
+		VendorsLI: listed(2100, c.VendorInterest), Disclosed: listed(2100, c.isDisclosed),
 	}
 	got.CMP[0], got.CMP[1], got.CMP[2] = c.CMP()
 	if made := c.Created(); !made.Equal(got.Updated) {
@@ -173,22 +173,22 @@ func TestParseRefuses(t *testing.T) {
 		text string
 		want error
 	}{
-		"nothing":                      {"", ErrEmpty},
-		"a letter":                     {"z", ErrVersion},
-		"a GPP string":                 {"DBABMA~" + n1, ErrVersion},
-		"version 1":                    {"BOEFEAyOEFEAyAHABDENAI4AAAB9vABAASA", ErrVersion},
+		"nothing":                      {"", errEmpty},
+		"a letter":                     {"z", errVersion},
+		"a GPP string":                 {"DBABMA~" + n1, errVersion},
+		"version 1":                    {"BOEFEAyOEFEAyAHABDENAI4AAAB9vABAASA", errVersion},
 		"cut in the fixed part":        {core[:30], ErrTruncated},
 		"cut in the second set":        {"COvcSpYOvcSpYC9AAAENAPCAAAAAAAAAAAAAAFAAAAA", ErrTruncated},
 		"cut in the ranges":            {"COvcSpYOvcSpYC9AAAENAPCAAAAAAAAAAAAAAFQBgAAgABAACAAEAAQAAgAA", ErrTruncated},
-		"plain base64":                 {strings.ReplaceAll(core, "-", "+") + "+", ErrCharacter},
-		"a space":                      {core + " ", ErrCharacter},
-		"the vendors twice":            {n1 + "." + disclosed, ErrSegment},
-		"the publisher twice":          {n1 + "." + publisher, ErrSegment},
-		"an empty segment":             {n1 + ".", ErrSegment},
-		"two cores":                    {core + "." + core, ErrSegment},
+		"plain base64":                 {strings.ReplaceAll(core, "-", "+") + "+", errCharacter},
+		"a space":                      {core + " ", errCharacter},
+		"the vendors twice":            {n1 + "." + disclosed, errSegment},
+		"the publisher twice":          {n1 + "." + publisher, errSegment},
+		"an empty segment":             {n1 + ".", errSegment},
+		"two cores":                    {core + "." + core, errSegment},
 		"a cut segment":                {core + "." + disclosed[:6], ErrTruncated},
 		"a cut list of custom answers": {core + ".cYAACCAAAd", ErrTruncated},
-		"too long":                     {n1 + strings.Repeat("A", MaxBytes), ErrTooLong},
+		"too long":                     {n1 + strings.Repeat("A", maxBytes), errTooLong},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, err := Parse(tt.text)

@@ -20,9 +20,9 @@ const (
 
 // Errors for malformed GPP strings.
 var (
-	ErrGPPVersion = errors.New("tcf: unsupported GPP version: expected version 1 (prefix DB)")
-	// ErrHeader is returned if the number of sections doesn't match the header.
-	ErrHeader = errors.New("tcf: the GPP header doesn't match the number of sections")
+	errGPPVersion = errors.New("tcf: unsupported GPP version: expected version 1 (prefix DB)")
+	// errHeader is returned if the number of sections doesn't match the header.
+	errHeader = errors.New("tcf: the GPP header doesn't match the number of sections")
 )
 
 // GPP is a parsed Global Privacy Platform string. It references the input without copying it.
@@ -42,11 +42,11 @@ const (
 func ParseGPP(text string) (g GPP, err error) {
 	switch {
 	case text == "":
-		return g, ErrEmpty
-	case len(text) > MaxBytes:
-		return g, ErrTooLong
+		return g, errEmpty
+	case len(text) > maxBytes:
+		return g, errTooLong
 	case !strings.HasPrefix(text, gppPrefix):
-		return g, ErrGPPVersion
+		return g, errGPPVersion
 	}
 
 	header, sections, more := strings.Cut(text, sectionSeparator)
@@ -65,7 +65,7 @@ func ParseGPP(text string) (g GPP, err error) {
 	for ranges.next() {
 		listed += ranges.last - ranges.first + 1
 		if listed > present {
-			return GPP{}, ErrHeader
+			return GPP{}, errHeader
 		}
 	}
 
@@ -73,7 +73,7 @@ func ParseGPP(text string) (g GPP, err error) {
 		return GPP{}, ErrTruncated
 	}
 	if listed != present {
-		return GPP{}, ErrHeader
+		return GPP{}, errHeader
 	}
 	return g, nil
 }

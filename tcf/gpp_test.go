@@ -40,7 +40,7 @@ func TestHeaders(t *testing.T) {
 			if wrong == text {
 				continue
 			}
-			if _, err := ParseGPP(wrong); !errors.Is(err, ErrHeader) {
+			if _, err := ParseGPP(wrong); !errors.Is(err, errHeader) {
 				t.Errorf("ParseGPP(%s with %s section) = %v, want ErrHeader", header, name, err)
 			}
 		}
@@ -49,9 +49,9 @@ func TestHeaders(t *testing.T) {
 
 func TestParseGPPRefuses(t *testing.T) {
 	for text, want := range map[string]error{
-		"": ErrEmpty, "DBGBM~x": ErrTruncated, "CBABMA~x": ErrGPPVersion, "DCABMA~x": ErrGPPVersion,
-		"D": ErrGPPVersion, "DB": ErrTruncated, "DB+B~x": ErrCharacter,
-		"DBA" + strings.Repeat("A", MaxBytes): ErrTooLong,
+		"": errEmpty, "DBGBM~x": ErrTruncated, "CBABMA~x": errGPPVersion, "DCABMA~x": errGPPVersion,
+		"D": errGPPVersion, "DB": ErrTruncated, "DB+B~x": errCharacter,
+		"DBA" + strings.Repeat("A", maxBytes): errTooLong,
 	} {
 		if _, err := ParseGPP(text); !errors.Is(err, want) {
 			t.Errorf("ParseGPP(%.20q) = %v, want %v", text, err, want)
@@ -121,21 +121,21 @@ func TestOptOutsOf(t *testing.T) {
 		{"nothing applies", 9, "BAAAAAA", OptOuts{}, nil},
 		{"GPC alone", 10, "BAAAAAA.YA", OptOuts{GPC: true}, nil},
 		{"GPC off", 10, "BAAAAAA.QA", OptOuts{}, nil},
-		{"another part", 10, "BAAAAAA.gA", OptOuts{}, ErrSegment},
-		{"an unknown state", 28, "BVWSSVY", OptOuts{}, ErrSection},
+		{"another part", 10, "BAAAAAA.gA", OptOuts{}, errSegment},
+		{"an unknown state", 28, "BVWSSVY", OptOuts{}, errSection},
 		{"nothing in Maryland", 24, "BRWg.QA", OptOuts{}, nil},
 		{"nothing in Indiana", 25, "BRWg.AAA", OptOuts{}, nil},
 		{"another agreement in Maryland", 24, "CRWg.QA", OptOuts{}, nil},
 		{"no agreement in Kentucky", 26, "AhWg", OptOuts{}, nil},
 		{"an opt-out behind a header in Indiana", 25, "ZBAA.AgBA", OptOuts{Sale: true}, nil},
 		{"GPC behind a header in Maryland", 24, "YBABY.AhWg.YA", OptOuts{GPC: true}, nil},
-		{"another state's header", 25, "YBAA.AhWg", OptOuts{}, ErrSection},
-		{"a later version in the header", 24, "YCAA.AhWg", OptOuts{}, ErrSection},
-		{"an unknown subsection in the header", 25, "ZBABM.AhWg.AAA", OptOuts{}, ErrSegment},
+		{"another state's header", 25, "YBAA.AhWg", OptOuts{}, errSection},
+		{"a later version in the header", 24, "YCAA.AhWg", OptOuts{}, errSection},
+		{"an unknown subsection in the header", 25, "ZBABM.AhWg.AAA", OptOuts{}, errSegment},
 		{"a listed subsection is missing", 24, "YBABY.AhWg", OptOuts{}, ErrTruncated},
 		{"a cut header", 24, "YBAB.AhWg.QA", OptOuts{}, ErrTruncated},
 		{"only a header", 24, "YBAA", OptOuts{}, ErrTruncated},
-		{"two headers", 24, "YBAA.YBAA.AhWg", OptOuts{}, ErrSection},
+		{"two headers", 24, "YBAA.YBAA.AhWg", OptOuts{}, errSection},
 		{"a service provider in Kentucky", 26, "BZWg.AAA", OptOuts{Doubtful: true}, nil},
 		{"sensitive data in Rhode Island", 27, "BRWg.AAE", OptOuts{SensitiveData: true}, nil},
 		{"a cut part in Rhode Island", 27, "BRWg.AA", OptOuts{}, ErrTruncated},
@@ -145,12 +145,12 @@ func TestOptOutsOf(t *testing.T) {
 		{"unrelated uses in California", 8, "BVoAAAFA.QA", OptOuts{Doubtful: true}, nil},
 		{"no opt-out of sharing, which nobody was told of", 7, "CFQqAAAAAABA.QA",
 			OptOuts{Doubtful: true}, nil},
-		{"a later version", 8, "CVWSSSVY.YA", OptOuts{}, ErrSection},
-		{"a later national version", 7, "DVQVAAAAAACA.YA", OptOuts{}, ErrSection},
+		{"a later version", 8, "CVWSSSVY.YA", OptOuts{}, errSection},
+		{"a later national version", 7, "DVQVAAAAAACA.YA", OptOuts{}, errSection},
 		{"told and opted out", 6, "1YYN", OptOuts{Sale: true}, nil},
 		{"told", 6, "1YNN", OptOuts{}, nil},
 		{"doesn't apply", 6, "1---", OptOuts{}, nil},
-		{"no string", 6, "2YYN", OptOuts{}, ErrSection},
+		{"no string", 6, "2YYN", OptOuts{}, errSection},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var o OptOuts
@@ -215,7 +215,7 @@ func TestCanada(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]error{
-		core[:20]: ErrTruncated, "C" + core[1:]: ErrSection, "B+": ErrCharacter,
+		core[:20]: ErrTruncated, "C" + core[1:]: errSection, "B+": errCharacter,
 	} {
 		if g, err = ParseGPP("DBABjw~" + text + "~1YNN"); err != nil {
 			t.Fatal(err)

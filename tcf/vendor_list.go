@@ -80,8 +80,8 @@ func (p Positions) Or(other Positions) Positions {
 	return p
 }
 
-// Without returns the positions that aren't in the other set.
-func (p Positions) Without(other Positions) Positions {
+// without returns the positions that aren't in the other set.
+func (p Positions) without(other Positions) Positions {
 	for i := range p {
 		p[i] &^= other[i]
 	}
@@ -274,12 +274,12 @@ func (c *Canada) AllowedVendors(ids []uint32, purposes Purposes) Positions {
 		var either Positions
 		rules := c.restrictions.among(purpose, ids)
 		if c.Express(purpose) {
-			either = express.Without(rules.needInterest)
+			either = express.without(rules.needInterest)
 		}
 		if c.Implied(purpose) {
-			either = either.Or(implied.Without(rules.needConsent))
+			either = either.Or(implied.without(rules.needConsent))
 		}
-		allowed = allowed.And(either).Without(rules.notAllowed)
+		allowed = allowed.And(either).without(rules.notAllowed)
 	}
 	return allowed
 }

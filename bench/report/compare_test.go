@@ -154,7 +154,7 @@ func TestCompareRefuses(t *testing.T) {
 		{"other arrivals", func(r *Report) { r.Settings.Arrivals = "poisson" }, "arrivals"},
 		{"more subjects", func(r *Report) { r.Settings.Subjects = 7 }, "subjects"},
 		{"another client", func(r *Report) {
-			r.Settings.Client = ClientLean
+			r.Settings.Client = clientLean
 		}, "client (grpc, then lean): rerun with the same settings and version"},
 		{"skewed", func(r *Report) { r.Settings.Skew = 0.99 }, "skew"},
 		{"all allowed", func(r *Report) { r.Settings.Allowed = 1 }, "share of allowed ids"},
@@ -169,7 +169,7 @@ func TestCompareRefuses(t *testing.T) {
 			other := sampleReport(1)
 			test.change(other)
 			got, err := Compare(sampleReport(1), other, nil)
-			if !errors.Is(err, ErrIncomparable) || got != nil ||
+			if !errors.Is(err, errIncomparable) || got != nil ||
 				!strings.Contains(err.Error(), test.want) {
 				t.Errorf("Compare() = %v, %v, want ErrIncomparable containing %q",
 					got, err, test.want)
@@ -178,12 +178,12 @@ func TestCompareRefuses(t *testing.T) {
 	}
 	missing := []Regress{{"first-write", 0.05}}
 	_, err := Compare(sampleReport(1), sampleReport(1), missing)
-	if !errors.Is(err, ErrIncomparable) {
+	if !errors.Is(err, errIncomparable) {
 		t.Errorf("Compare(limit on a missing metric) = %v, want ErrIncomparable", err)
 	}
 	closed, busier := sampleReport(1), sampleReport(1)
 	closed.Settings.Loop, busier.Settings.Loop, busier.Settings.Callers = "closed", "closed", 64
-	if _, err := Compare(closed, busier, nil); !errors.Is(err, ErrIncomparable) ||
+	if _, err := Compare(closed, busier, nil); !errors.Is(err, errIncomparable) ||
 		!strings.Contains(err.Error(), "callers (256, then 64)") {
 		t.Errorf("Compare(different caller counts) = %v, want ErrIncomparable naming both counts",
 			err)
@@ -301,7 +301,7 @@ func TestCompareNeverPassesWrongAnswers(t *testing.T) {
 	wrong.Runs[1].Wrong = 1
 
 	for name, pair := range map[string][2]*Report{"old": {wrong, correct}, "new": {correct, wrong}} {
-		if _, err := Compare(pair[0], pair[1], limits); !errors.Is(err, ErrIncomparable) {
+		if _, err := Compare(pair[0], pair[1], limits); !errors.Is(err, errIncomparable) {
 			t.Errorf("Compare(wrong answer in the %s report) = %v, want ErrIncomparable", name, err)
 		}
 	}

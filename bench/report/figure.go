@@ -16,7 +16,7 @@ const (
 	unitRequests = "" // a number of requests
 )
 
-// Metrics that put the rate in context. They aren't in Figures, so comparisons leave them out.
+// Metrics that put the rate in context. They aren't in figureNames, so comparisons leave them out.
 const (
 	figureOffered = "offered"      // open loop only; includes dropped requests
 	figureInTime  = "rate-in-time" // answered within the timeout of the scheduled start
@@ -66,9 +66,9 @@ func (r Result) standardFigures() []standardFigure {
 	}
 }
 
-// Figures returns the names of the metrics that thresholds and comparisons accept in every
+// figureNames returns the names of the metrics that thresholds and comparisons accept in every
 // scenario.
-func Figures() []string {
+func figureNames() []string {
 	var names []string
 	for _, f := range (Result{}).standardFigures() {
 		names = append(names, f.name)
@@ -168,9 +168,9 @@ func spreadOf(values []float64) Spread {
 	return Spread{Median: median, Min: sorted[0], Max: sorted[len(sorted)-1], Runs: len(sorted)}
 }
 
-// Relative returns half the range as a fraction of the median: 0.01 means ± 1 %. It returns 0 if
+// relative returns half the range as a fraction of the median: 0.01 means ± 1 %. It returns 0 if
 // the median is 0.
-func (s Spread) Relative() float64 {
+func (s Spread) relative() float64 {
 	if s.Median == 0 {
 		return 0
 	}
@@ -246,7 +246,7 @@ func spreadText(s Spread, unit string) string {
 	if s.Runs == 1 {
 		return "one run"
 	}
-	return "± " + strconv.FormatFloat(100*s.Relative(), 'f', 1, 64) + " %"
+	return "± " + strconv.FormatFloat(100*s.relative(), 'f', 1, 64) + " %"
 }
 
 func plural(noun string, n int) string {

@@ -22,9 +22,9 @@ func TestSpread(t *testing.T) {
 		if diff := cmp.Diff(test.want, got); diff != "" {
 			t.Errorf("spreadOf(%v) mismatch (-want +got):\n%s", test.values, diff)
 		}
-		if got.Relative() != test.relative {
-			t.Errorf("spreadOf(%v).Relative() = %v, want %v",
-				test.values, got.Relative(), test.relative)
+		if got.relative() != test.relative {
+			t.Errorf("spreadOf(%v).relative() = %v, want %v",
+				test.values, got.relative(), test.relative)
 		}
 	}
 }

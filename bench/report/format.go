@@ -26,7 +26,7 @@ type format struct {
 }
 
 var formats = []format{
-	{"table", WriteTable},
+	{"table", writeTable},
 	{"json", WriteJSON},
 	{"csv", writeCSV},
 	{"gobench", writeGobench},
@@ -221,14 +221,14 @@ func oneWord(text string) string {
 	}, text)
 }
 
-// ErrSchema is returned when a report has an unsupported schema version.
-var ErrSchema = errors.New("unsupported report schema")
+// errSchema is returned when a report has an unsupported schema version.
+var errSchema = errors.New("unsupported report schema")
 
 // WriteJSON writes a report as JSON, with durations in microseconds. It adds a summary of each
 // metric across the runs. ReadReport parses the output and ignores that summary.
 func WriteJSON(w io.Writer, r *Report) error {
 	summary := map[string]Spread{}
-	names := append(Figures(), figureOffered, figureInTime)
+	names := append(figureNames(), figureOffered, figureInTime)
 	for _, name := range append(names, r.extraNames()...) {
 		if s, _, found := r.Spread(name); found {
 			summary[name] = s
@@ -245,7 +245,7 @@ func WriteJSON(w io.Writer, r *Report) error {
 	return err
 }
 
-// ReadReport reads the output of WriteJSON and ignores unknown fields. It returns ErrSchema for
+// ReadReport reads the output of WriteJSON and ignores unknown fields. It returns errSchema for
 // another major version of the schema, in which fields have other meanings.
 func ReadReport(from io.Reader) (*Report, error) {
 	text, err := io.ReadAll(from)
@@ -294,13 +294,13 @@ func checkSchema(text []byte) error {
 	switch {
 	case !hasName || err != nil:
 		return fmt.Errorf("%w: got %q, want %s: create a report with consentd bench -o json",
-			ErrSchema, head.Schema, Schema)
+			errSchema, head.Schema, Schema)
 	case got > want:
 		return fmt.Errorf("%w: %q is from a newer consentd (expected %s): upgrade consentd",
-			ErrSchema, head.Schema, Schema)
+			errSchema, head.Schema, Schema)
 	case got < want:
 		return fmt.Errorf("%w: %q is from an older consentd (expected %s): rerun the benchmark, "+
-			"or use the older version", ErrSchema, head.Schema, Schema)
+			"or use the older version", errSchema, head.Schema, Schema)
 	default:
 		return nil
 	}

@@ -83,7 +83,7 @@ func TestReadReportRefuses(t *testing.T) {
 			if err == nil || got != nil || !strings.Contains(err.Error(), test.want) {
 				t.Errorf("ReadReport() = %v, %v, want an error containing %q", got, err, test.want)
 			}
-			if errors.Is(err, ErrSchema) != test.schema {
+			if errors.Is(err, errSchema) != test.schema {
 				t.Errorf("errors.Is(%v, ErrSchema) = %t, want %t", err, !test.schema, test.schema)
 			}
 		})
@@ -138,9 +138,9 @@ func FuzzReadReport(f *testing.F) {
 // the scenario and target.
 func TestReadReportInfersMissingClient(t *testing.T) {
 	for _, test := range []struct{ scenario, target, want string }{
-		{"check", "10.0.0.1:7433", ClientLean},
-		{"batch-100", "a replica of its own, GOMAXPROCS 1", ClientLean},
-		{"check", "a sidecar beside 3 replicas of its own", ClientLean},
+		{"check", "10.0.0.1:7433", clientLean},
+		{"batch-100", "a replica of its own, GOMAXPROCS 1", clientLean},
+		{"check", "a sidecar beside 3 replicas of its own", clientLean},
 		{"check", "10.0.0.1:7433,10.0.0.2:7433", ClientGRPC},
 		{"withdraw", "2 sidecars beside a replica of its own", ClientGRPC},
 		{"check-stream", "10.0.0.1:7433", ClientSDK},

@@ -12,9 +12,9 @@ import (
 	"text/tabwriter"
 )
 
-// WriteTable writes a report as a text table: settings, environment, metrics, errors, notes and
+// writeTable writes a report as a text table: settings, environment, metrics, errors, notes and
 // verdicts. Several runs are summarized by median, minimum and maximum.
-func WriteTable(w io.Writer, r *Report) error {
+func writeTable(w io.Writer, r *Report) error {
 	var lines []string
 	for _, part := range [][]string{
 		r.settingsLines(),

@@ -60,7 +60,7 @@ func TestTableHasNoControlCharacters(t *testing.T) {
 	r.Runs[0].ErrorsBy, r.Runs[0].Unit, r.Settings.Scenario = map[string]uint64{bad: 1}, bad, bad
 	r.Runs[0].Extra, r.Verdicts = []Figure{{bad, 1, bad}}, []Verdict{{Threshold: bad, Why: bad}}
 	var got bytes.Buffer
-	if err := WriteTable(&got, r); err != nil {
+	if err := writeTable(&got, r); err != nil {
 		t.Fatal(err)
 	}
 	if strings.ContainsAny(got.String(), "\x1b\r") {

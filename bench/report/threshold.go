@@ -31,9 +31,10 @@ func (t Threshold) String() string { return t.text }
 var thresholdPattern = regexp.MustCompile(`^([a-z][a-z0-9.-]*)\s*(<=|>=|<|>|=)\s*(\S+)$`)
 
 // ParseThresholds parses a list such as "p99<1ms,errors=0,late<1%,last-allow<20ms". Each metric is
-// one of Figures, or a scenario-specific metric, whose name contains a dash. Durations need a unit,
-// as in 1ms or 200us. Request counts are numbers or percentages of all requests, and rates are per
-// second. A blank list has no thresholds. An error names the invalid part and the expected form.
+// one of figureNames, or a scenario-specific metric, whose name contains a dash. Durations need a
+// unit, as in 1ms or 200us. Request counts are numbers or percentages of all requests, and rates
+// are per second. A blank list has no thresholds. An error names the invalid part and the expected
+// form.
 func ParseThresholds(list string) ([]Threshold, error) {
 	return parseList(list, parseThreshold)
 }
@@ -88,7 +89,7 @@ func checkFigure(name string) error {
 		return nil
 	}
 	return fmt.Errorf("unknown metric %q: use one of %s, or a scenario's metric such as "+
-		"last-allow", name, strings.Join(Figures(), " "))
+		"last-allow", name, strings.Join(figureNames(), " "))
 }
 
 // parseValue parses a value in a form that the metric accepts. Durations become microseconds.

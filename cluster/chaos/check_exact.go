@@ -8,7 +8,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// CheckExact verifies every check result against the recorded events. A result must match the state
+// checkExact verifies every check result against the recorded events. A result must match the state
 // at the response's revision, or a later state that the check could have observed, because a
 // replica reads the revision before the record. That later state is bounded by Op.Upto, if known,
 // and excludes writes that began after the response. Near caches report Upto, which usually leaves
@@ -17,7 +17,7 @@ import (
 // For an epoch that ended with a restore, only the acknowledged writes are known, so subjects that
 // may have other writes are skipped. PolicySubject is skipped too, because the order of two policy
 // versions within one entry is no longer known.
-func CheckExact(h *History) error {
+func checkExact(h *History) error {
 	v := &violations{checker: "exactness"}
 	timelines := h.timelines()
 	for i := range h.Ops {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// CheckRevisions verifies these invariants for all responses, in O(n log n):
+// checkRevisions verifies these invariants for all responses, in O(n log n):
 //
 //   - A write's revision is greater than any revision returned before the write began, so only
 //     concurrent writes can share a revision.
@@ -19,9 +19,9 @@ import (
 //   - Sequential checks on one replica never return decreasing revisions.
 //
 // Log indexes keep increasing after a restore, so the invariants still hold, with one exception:
-// all restored events share one index and keep their original timestamps. CheckRestore verifies the
+// all restored events share one index and keep their original timestamps. checkRestore verifies the
 // epochs.
-func CheckRevisions(h *History) error {
+func checkRevisions(h *History) error {
 	v := &violations{checker: "revisions"}
 	var answered, checks, writes []*Op
 	for i := range h.Ops {

@@ -19,10 +19,10 @@ const maxFaults = 10
 // none.
 func CheckHistory(h *History) error {
 	err := errors.Join(
-		CheckWrites(h), CheckRevisions(h), CheckRestore(h), CheckSettling(h), CheckExact(h),
+		checkWrites(h), checkRevisions(h), checkRestore(h), checkSettling(h), checkExact(h),
 	)
 	for _, era := range h.eras() {
-		err = errors.Join(err, CheckStale(era), CheckLinear(era))
+		err = errors.Join(err, checkStale(era), checkLinear(era))
 	}
 	return err
 }
@@ -71,10 +71,10 @@ func (o *Op) String() string {
 	)
 }
 
-// CheckStale detects stale ALLOW results: checks that began more than the staleness bound after a
+// checkStale detects stale ALLOW results: checks that began more than the staleness bound after a
 // withdrawal was acknowledged, with no possible grant in between. It ignores revisions and
 // consistency levels.
-func CheckStale(h *History) error {
+func checkStale(h *History) error {
 	v := &violations{checker: "stale"}
 	for _, ops := range bySubject(h.Ops) {
 		for _, op := range ops {
@@ -131,7 +131,7 @@ func bySubject(ops []Op) map[string][]*Op {
 	return groups
 }
 
-// CheckWrites verifies each replica's final events. An acknowledged write must appear exactly once,
+// checkWrites verifies each replica's final events. An acknowledged write must appear exactly once,
 // with the acknowledged revision and timestamp. A write with an unknown outcome may appear at most
 // once. Rejected writes and any other events must not appear. All replicas must agree.
 //
@@ -139,7 +139,7 @@ func bySubject(ops []Op) map[string][]*Op {
 // It must not contain writes that began after the backup ended, except withdrawals made during the
 // restore. A delayed duplicate of a request may be executed again after the restore, because its
 // request id isn't in the backup.
-func CheckWrites(h *History) error {
+func checkWrites(h *History) error {
 	v := &violations{checker: "writes"}
 	replicas := slices.Sorted(maps.Keys(h.Recorded))
 	if len(replicas) == 0 {
@@ -239,10 +239,10 @@ var consentModel = porcupine.Model{
 	},
 }
 
-// CheckLinear uses porcupine to verify that the writes and the fully consistent checks are
+// checkLinear uses porcupine to verify that the writes and the fully consistent checks are
 // linearizable. A write with an unknown outcome may take effect at any time after its call, even
 // after all other operations. Subjects are independent, so each is verified separately.
-func CheckLinear(h *History) error {
+func checkLinear(h *History) error {
 	v := &violations{checker: "linearizability"}
 	for subject, ops := range bySubject(h.Ops) {
 		history := linearHistory(ops)

@@ -105,9 +105,9 @@ func TestCheckExactWithinAnEntry(t *testing.T) {
 		}
 		for _, allowed := range []bool{false, true} {
 			asked := with(check(Fast, 11, 12, 5, allowed), func(o *Op) { o.Subject = tt.subject })
-			err := CheckExact(historyOf(of(tt.first, "first"), of(tt.last, "last"), asked))
+			err := checkExact(historyOf(of(tt.first, "first"), of(tt.last, "last"), asked))
 			if (err == nil) != (allowed == tt.allowed) {
-				t.Errorf("CheckExact(%s: %s then %s, allowed=%t) = %v, want error: %t",
+				t.Errorf("checkExact(%s: %s then %s, allowed=%t) = %v, want error: %t",
 					tt.subject, tt.first, tt.last, allowed, err, allowed != tt.allowed)
 			}
 		}

@@ -90,7 +90,7 @@ type History struct {
 	Recorded map[string]map[string][]Event
 	Restore  *Restore // the restore during the history, or nil
 	// MaySettle is true if the replicas may have converged after an upgrade by transferring one
-	// replica's state to all: see CheckSettling. If Restore is set too, the transfer must have
+	// replica's state to all: see checkSettling. If Restore is set too, the transfer must have
 	// ended before the backup began.
 	MaySettle bool
 }
@@ -127,8 +127,8 @@ func (r *Recorder) Add(o Op) {
 	}
 }
 
-// Refuse counts a check that failed with an error.
-func (r *Recorder) Refuse(err error) {
+// refuse counts a check that failed with an error.
+func (r *Recorder) refuse(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if errors.Is(err, consent.ErrStale) {
@@ -145,8 +145,8 @@ func (r *Recorder) Refused() Refusals {
 	return r.refused
 }
 
-// Newest returns the highest revision seen in any response.
-func (r *Recorder) Newest() consent.Revision {
+// newestRevision returns the highest revision seen in any response.
+func (r *Recorder) newestRevision() consent.Revision {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.newest

@@ -17,9 +17,9 @@ type Condition struct {
 	Rate    int           // bytes per second; 0 for no limit
 }
 
-// Links simulates the network of a cluster. Each ordered pair of replicas has one link, which
+// linkSet simulates the network of a cluster. Each ordered pair of replicas has one link, which
 // carries all their connections.
-type Links struct {
+type linkSet struct {
 	mu       sync.Mutex
 	links    map[[2]string]*link
 	pipes    map[*pipe]struct{}
@@ -34,10 +34,12 @@ type link struct {
 	affected  *atomic.Int64
 }
 
-// NewLinks returns links without faults.
-func NewLinks() *Links { return &Links{links: map[[2]string]*link{}, pipes: map[*pipe]struct{}{}} }
+// newLinkSet returns links without faults.
+func newLinkSet() *linkSet {
+	return &linkSet{links: map[[2]string]*link{}, pipes: map[*pipe]struct{}{}}
+}
 
-func (l *Links) link(from, to string) *link {
+func (l *linkSet) link(from, to string) *link {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	key := [2]string{from, to}
@@ -48,10 +50,10 @@ func (l *Links) link(from, to string) *link {
 }
 
 // Set changes the condition of a link.
-func (l *Links) Set(from, to string, c Condition) { l.link(from, to).set(c) }
+func (l *linkSet) Set(from, to string, c Condition) { l.link(from, to).set(c) }
 
-// Heal clears all injected link faults.
-func (l *Links) Heal() {
+// heal clears all injected link faults.
+func (l *linkSet) heal() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, link := range l.links {
@@ -59,11 +61,11 @@ func (l *Links) Heal() {
 	}
 }
 
-// Affected returns the number of sends affected by a link fault.
-func (l *Links) Affected() int64 { return l.affected.Load() }
+// affectedCount returns the number of sends affected by a link fault.
+func (l *linkSet) affectedCount() int64 { return l.affected.Load() }
 
-// Break closes the connections between two replicas, whichever of them dialed.
-func (l *Links) Break(a, b string) {
+// breakConns closes the connections between two replicas, whichever of them dialed.
+func (l *linkSet) breakConns(a, b string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for p := range l.pipes {

@@ -212,7 +212,7 @@ func (c *caller) write(context.Context) {
 func (c *caller) check(context.Context) {
 	q := Question{Subject: c.anySubject(), Level: Level(c.rng.IntN(3))}
 	if q.Level == AtLeast {
-		q.Asked = c.Recorder.Newest()
+		q.Asked = c.Recorder.newestRevision()
 	}
 	c.ask(q)
 }
@@ -233,7 +233,7 @@ func (c *caller) ask(q Question) {
 	call := c.Recorder.Now()
 	reply, err := checker.Check(ctx, q)
 	if err != nil {
-		c.Recorder.Refuse(err)
+		c.Recorder.refuse(err)
 		return // a failed check carries no guarantee
 	}
 

@@ -50,7 +50,7 @@ func TestProcesses(t *testing.T) {
 type run struct {
 	*realCluster
 	oldest    *replica // always runs the last release; may be nil
-	maySettle bool     // mixed versions; see CheckSettling
+	maySettle bool     // mixed versions; see checkSettling
 
 	sidecars []*sidecar
 	load     *Load
@@ -185,7 +185,7 @@ func (r *run) underLoad(during func()) []Op {
 // endFaults ends all faults under load, and waits until the cluster has recovered.
 func (r *run) endFaults() {
 	r.t.Helper()
-	r.links.Heal()
+	r.links.heal()
 	for _, o := range r.replicas {
 		if o.stopped {
 			r.pause(o)()

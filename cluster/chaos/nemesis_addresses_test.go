@@ -101,7 +101,7 @@ func (r *run) changeAllAddresses(d *rand.Rand) func() {
 func (r *run) moveAll(d *rand.Rand) (restart func()) {
 	moved := slices.Clone(r.replicas)
 	r.kill(moved...)
-	proxies := make([]*Proxy, len(r.replicas))
+	proxies := make([]*linkProxy, len(r.replicas))
 	exchanged := d.IntN(2) == 0
 	for i := range r.replicas {
 		if exchanged {

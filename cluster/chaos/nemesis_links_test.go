@@ -11,9 +11,9 @@ import (
 // countLinkEffect returns a function that ends a network fault. The fault counts as effective if it
 // affected any traffic.
 func (r *run) countLinkEffect(end func()) func() {
-	before := r.links.Affected()
+	before := r.links.affectedCount()
 	return func() {
-		if r.links.Affected() > before {
+		if r.links.affectedCount() > before {
 			r.countEffect()
 		}
 		end()
@@ -33,11 +33,11 @@ func (r *run) isolate(d *rand.Rand, some ...*replica) func() {
 			r.links.Set(a.id, b.id, Condition{Stalled: true})
 			r.links.Set(b.id, a.id, Condition{Stalled: true})
 			if breaks {
-				r.links.Break(a.id, b.id)
+				r.links.breakConns(a.id, b.id)
 			}
 		}
 	}
-	return r.countLinkEffect(r.links.Heal)
+	return r.countLinkEffect(r.links.heal)
 }
 
 // isolateWithLearners partitions the leader and the learners from the other voters.
@@ -79,7 +79,7 @@ func (r *run) stall(from, to *replica) func() {
 			}
 		}
 	}
-	return r.countLinkEffect(r.links.Heal)
+	return r.countLinkEffect(r.links.heal)
 }
 
 func (r *run) randomPair(d *rand.Rand) (from, to string) {
@@ -117,7 +117,7 @@ func (r *run) slowLinks(d *rand.Rand) func() {
 		from, to := r.randomPair(d)
 		r.links.Set(from, to, Condition{Delay: time.Duration(1+d.IntN(250)) * time.Millisecond})
 	}
-	return r.countLinkEffect(r.links.Heal)
+	return r.countLinkEffect(r.links.heal)
 }
 
 func (r *run) limitRate(d *rand.Rand) func() {
@@ -125,5 +125,5 @@ func (r *run) limitRate(d *rand.Rand) func() {
 		from, to := r.randomPair(d)
 		r.links.Set(from, to, Condition{Rate: 2_000 + d.IntN(20_000)})
 	}
-	return r.countLinkEffect(r.links.Heal)
+	return r.countLinkEffect(r.links.heal)
 }

@@ -195,10 +195,10 @@ func (r *run) pauseLeader(*rand.Rand) func() {
 		return nil
 	}
 	target.signal(syscall.SIGSTOP)
-	seen := r.load.Recorder.Newest()
+	seen := r.load.Recorder.newestRevision()
 	return func() {
 		if next := r.knownLeader(); next != nil && next != target &&
-			r.load.Recorder.Newest().Index > seen.Index {
+			r.load.Recorder.newestRevision().Index > seen.Index {
 			r.countEffect()
 		}
 		target.signal(syscall.SIGCONT)

@@ -84,7 +84,7 @@ type replica struct {
 	args        []string
 	api         string
 	peerAddress string // address for peers, behind the proxy
-	proxy       *Proxy
+	proxy       *linkProxy
 	conn        *grpc.ClientConn
 	records     consentv1.RecordServiceClient
 	checks      consentv1.PermissionServiceClient
@@ -101,7 +101,8 @@ type replica struct {
 
 // newReplica prepares a replica that isn't started yet. Its peers can only reach it through a
 // proxy.
-func newReplica(t *testing.T, links *Links, unexpected *unexpectedErrors, id, dir string) *replica {
+func newReplica(t *testing.T, links *linkSet, unexpected *unexpectedErrors, id,
+	dir string) *replica {
 	t.Helper()
 	r := newProcess(t, unexpected, id, dir)
 	r.peerAddress = testnet.FreeAddress(t)
@@ -114,9 +115,9 @@ func newReplica(t *testing.T, links *Links, unexpected *unexpectedErrors, id, di
 	return r
 }
 
-func newPeerProxy(t *testing.T, links *Links, port string) *Proxy {
+func newPeerProxy(t *testing.T, links *linkSet, port string) *linkProxy {
 	t.Helper()
-	proxy, err := NewProxy(t.Context(), links, port)
+	proxy, err := startProxy(t.Context(), links, port)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,10 +126,10 @@ func newPeerProxy(t *testing.T, links *Links, port string) *Proxy {
 }
 
 // advertise sets the proxy whose address a stopped replica advertises on its next start.
-func (r *replica) advertise(proxy *Proxy) {
+func (r *replica) advertise(proxy *linkProxy) {
 	at := slices.Index(r.args, "--advertise") + 1
 	r.proxy, r.args[at] = proxy, proxy.Address()
-	proxy.SetTarget(r.peerAddress)
+	proxy.setTarget(r.peerAddress)
 }
 
 // newProcess prepares a replica or a sidecar. The caller has to set its arguments.
@@ -263,7 +264,7 @@ func runBinary(t *testing.T, args ...string) {
 type realCluster struct {
 	t          *testing.T
 	dir        string
-	links      *Links
+	links      *linkSet
 	unexpected *unexpectedErrors
 	replicas   []*replica
 	common     []string
@@ -303,7 +304,7 @@ func newProcesses(t *testing.T, voters, learners int, older []string) *realClust
 func prepareVoters(t *testing.T, dir string, voters int, flags ...string) *realCluster {
 	t.Helper()
 	p := &realCluster{
-		t: t, dir: dir, links: NewLinks(), unexpected: &unexpectedErrors{}, bound: time.Second,
+		t: t, dir: dir, links: newLinkSet(), unexpected: &unexpectedErrors{}, bound: time.Second,
 	}
 	p.common = append([]string{"--max-staleness", p.bound.String()}, flags...)
 	for i := range voters {

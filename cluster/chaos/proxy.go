@@ -14,11 +14,11 @@ import (
 	"github.com/consentd/consentd/cluster/internal/peernet"
 )
 
-// Proxy sits in front of a replica's peer port. The replica advertises the proxy's address instead
-// of its own. Each connection starts with a plaintext preface that names both replicas
+// linkProxy sits in front of a replica's peer port. The replica advertises the proxy's address
+// instead of its own. Each connection starts with a plaintext preface that names both replicas
 // (cluster/internal/peernet/preface.go), which tells the proxy which simulated network links apply.
-type Proxy struct {
-	links    *Links
+type linkProxy struct {
+	links    *linkSet
 	target   atomic.Pointer[string]
 	from, to string // source and destination; empty if taken from the preface
 	listener net.Listener
@@ -36,18 +36,21 @@ type pipe struct {
 // prefaceWait limits the wait for a preface, and the time to connect to the replica.
 const prefaceWait = 5 * time.Second
 
-// NewProxy listens on a free port of this machine, and forwards connections to target.
-func NewProxy(ctx context.Context, links *Links, target string) (*Proxy, error) {
-	return newProxy(ctx, &Proxy{links: links}, target)
+// startProxy listens on a free port of this machine, and forwards connections to target.
+func startProxy(ctx context.Context, links *linkSet, target string) (*linkProxy, error) {
+	return newProxy(ctx, &linkProxy{links: links}, target)
 }
 
-// NewProxyBetween is like NewProxy, but has a fixed source and destination and expects no preface.
-func NewProxyBetween(ctx context.Context, links *Links, from, to, target string) (*Proxy, error) {
-	return newProxy(ctx, &Proxy{links: links, from: from, to: to}, target)
+// startProxyBetween is like startProxy, but has a fixed source and destination and expects no
+// preface.
+func startProxyBetween(
+	ctx context.Context, links *linkSet, from, to, target string,
+) (*linkProxy, error) {
+	return newProxy(ctx, &linkProxy{links: links, from: from, to: to}, target)
 }
 
-func newProxy(ctx context.Context, p *Proxy, target string) (*Proxy, error) {
-	p.SetTarget(target)
+func newProxy(ctx context.Context, p *linkProxy, target string) (*linkProxy, error) {
+	p.setTarget(target)
 	var config net.ListenConfig
 	listener, err := config.Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -68,13 +71,13 @@ func newProxy(ctx context.Context, p *Proxy, target string) (*Proxy, error) {
 }
 
 // Address returns the address that the proxy listens on.
-func (p *Proxy) Address() string { return p.listener.Addr().String() }
+func (p *linkProxy) Address() string { return p.listener.Addr().String() }
 
-// SetTarget sets the target of new connections.
-func (p *Proxy) SetTarget(target string) { p.target.Store(&target) }
+// setTarget sets the target of new connections.
+func (p *linkProxy) setTarget(target string) { p.target.Store(&target) }
 
 // Close closes the proxy and all connections through it.
-func (p *Proxy) Close() error {
+func (p *linkProxy) Close() error {
 	p.end()
 	err := p.listener.Close()
 	p.working.Wait()
@@ -82,7 +85,7 @@ func (p *Proxy) Close() error {
 }
 
 // serve forwards conn until either side closes it.
-func (p *Proxy) serve(conn net.Conn) {
+func (p *linkProxy) serve(conn net.Conn) {
 	ctx, cancel := context.WithCancel(p.life)
 	defer cancel()
 	context.AfterFunc(ctx, func() { _ = conn.Close() })

@@ -38,15 +38,15 @@ func echo(t *testing.T) (address string) {
 // echoConn is a connection from a to b, through a proxy, to an echo server.
 type echoConn struct {
 	t       *testing.T
-	links   *Links
+	links   *linkSet
 	conn    net.Conn
 	answers *bufio.Reader
 }
 
 func newEchoConn(t *testing.T) *echoConn {
 	t.Helper()
-	links := NewLinks()
-	p, err := NewProxy(t.Context(), links, echo(t))
+	links := newLinkSet()
+	p, err := startProxy(t.Context(), links, echo(t))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,10 +106,10 @@ func TestLinks(t *testing.T) {
 			k.links.Set(direction[0], direction[1], Condition{Stalled: true})
 			k.send("held")
 			k.wantSilence()
-			if k.links.Affected() != 1 {
-				t.Errorf("Affected() = %d, want 1", k.links.Affected())
+			if k.links.affectedCount() != 1 {
+				t.Errorf("affectedCount() = %d, want 1", k.links.affectedCount())
 			}
-			k.links.Heal()
+			k.links.heal()
 			if got, err := k.answers.ReadString('\n'); err != nil || got != "held\n" {
 				t.Fatalf("ReadString() after Heal = %q, %v, want %q", got, err, "held\n")
 			}
@@ -122,10 +122,10 @@ func TestLinks(t *testing.T) {
 			if after := k.roundTrip("slow"); after < 50*time.Millisecond {
 				t.Errorf("sending 5 bytes at 100 B/s took %s, want at least 50ms", after)
 			}
-			k.links.Heal()
-			k.links.Break("a", "c")
+			k.links.heal()
+			k.links.breakConns("a", "c")
 			k.roundTrip("still there")
-			k.links.Break("b", "a")
+			k.links.breakConns("b", "a")
 			if _, err := k.answers.ReadByte(); err == nil {
 				t.Error("ReadByte() after Break succeeded, want an error")
 			}
@@ -143,7 +143,7 @@ func TestUnreachableReplica(t *testing.T) {
 	if err := down.Close(); err != nil {
 		t.Fatal(err)
 	}
-	p, err := NewProxyBetween(t.Context(), NewLinks(), "a", "b", down.Addr().String())
+	p, err := startProxyBetween(t.Context(), newLinkSet(), "a", "b", down.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -33,8 +33,8 @@ func TestReport(t *testing.T) {
 					check(Full, 2, 3, 5, true), check(Fast, 4, 5, 6, false),
 				}
 				recorder := NewRecorder()
-				recorder.Refuse(errors.New("down"))
-				recorder.Refuse(&backend.StaleError{})
+				recorder.refuse(errors.New("down"))
+				recorder.refuse(&backend.StaleError{})
 				run.Refused = recorder.Refused()
 			})
 		}

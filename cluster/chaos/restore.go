@@ -44,7 +44,7 @@ func (h *History) firstRecorded() consent.Revision {
 	return first
 }
 
-// anyRecorded returns an arbitrary replica's events. CheckWrites verifies that all replicas agree.
+// anyRecorded returns an arbitrary replica's events. checkWrites verifies that all replicas agree.
 func (h *History) anyRecorded() map[string][]Event {
 	for _, recorded := range h.Recorded {
 		return recorded
@@ -126,7 +126,7 @@ func (h *History) eraAfterRestore() *History {
 	return era
 }
 
-// CheckRestore verifies the responses before and after a restore. No response may show the restored
+// checkRestore verifies the responses before and after a restore. No response may show the restored
 // state before the restore is requested. Once it is acknowledged, only checks may show the old
 // state, and only within the staleness bound. If there was no restore, all responses must have the
 // same epoch, unless History.MaySettle is set.
@@ -134,7 +134,7 @@ func (h *History) eraAfterRestore() *History {
 // A restore involves two log indexes: the one assigned to the backup's events, and a later one at
 // which they become visible. The acknowledgement reports the latter, or a higher index if the
 // restore's final step was retried.
-func CheckRestore(h *History) error {
+func checkRestore(h *History) error {
 	v := &violations{checker: "restore"}
 	restored := h.firstRecorded().Index
 	var firstOld *Op // the first response from before the restore

@@ -8,7 +8,7 @@ import (
 	"github.com/consentd/consentd/consent"
 )
 
-// CheckSettling verifies the epoch changes caused by state transfers. It does nothing unless
+// checkSettling verifies the epoch changes caused by state transfers. It does nothing unless
 // h.MaySettle is set.
 //
 // After an upgrade, replicas converge through a state transfer, in which one of them replicates its
@@ -18,7 +18,7 @@ import (
 //
 // All replicas switch epochs at the same index, so all checks at an index must report the same
 // epoch, and an epoch must not reappear after it has ended.
-func CheckSettling(h *History) error {
+func checkSettling(h *History) error {
 	if !h.MaySettle {
 		return nil
 	}
@@ -47,7 +47,7 @@ func CheckSettling(h *History) error {
 
 // finalRevision returns the revision that an acknowledged write's event should have at the end of
 // the test. The argument named first is the lowest revision of any stored event: a state transfer
-// (see CheckSettling) moves all earlier events there. Withdrawals written during the last transfer
+// (see checkSettling) moves all earlier events there. Withdrawals written during the last transfer
 // change epoch but keep their index.
 func (h *History) finalRevision(write *Op, first consent.Revision) consent.Revision {
 	if !h.MaySettle || write.Revision.Epoch == first.Epoch {
@@ -83,7 +83,7 @@ func (h *History) writesAcrossSettling() map[*Op]bool {
 }
 
 // withoutUnrecorded returns the history without writes that had an unknown outcome and were never
-// applied. A migration produces hundreds of these, and each can double CheckLinear's search space.
+// applied. A migration produces hundreds of these, and each can double checkLinear's search space.
 func (h *History) withoutUnrecorded() *History {
 	isRecorded := map[string]bool{} // keyed by Event.Reference
 	for _, events := range h.anyRecorded() {

@@ -49,7 +49,7 @@ func newSidecar(t *testing.T, p *realCluster, id string) *sidecar {
 	t.Helper()
 	var upstream []string
 	for _, o := range p.replicas {
-		proxy, err := NewProxyBetween(t.Context(), p.links, id, o.id, o.api)
+		proxy, err := startProxyBetween(t.Context(), p.links, id, o.id, o.api)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -151,7 +151,7 @@ func (r *run) degradeSidecarLinks(d *rand.Rand, is Condition) func() {
 			r.links.Set(s.id, o.id, is)
 		}
 	}
-	return r.countLinkEffect(r.links.Heal)
+	return r.countLinkEffect(r.links.heal)
 }
 
 // breakSidecars repeatedly breaks the connections of all sidecars, forcing their streams to fail
@@ -168,7 +168,7 @@ func (r *run) breakSidecars(*rand.Rand) func() {
 			select {
 			case <-tick.C:
 				for _, s := range r.sidecars {
-					r.links.Break(s.id, ids[i%len(ids)])
+					r.links.breakConns(s.id, ids[i%len(ids)])
 				}
 			case <-ctx.Done():
 				return

@@ -491,7 +491,7 @@ var generalRules = [ruleCount]rule{
 			})
 			return facts("given_at", e.consent.Since, "birth_date", e.birthText(),
 				"country", e.countryText(e.consent.Since), "age_of_consent", age,
-				"guardian_authorised", e.record.GuardianAuthorised(),
+				"guardian_authorised", e.record.guardianAuthorised(),
 				"authorised_until", authorised)
 		},
 	},

@@ -483,9 +483,9 @@ func (eval *evaluation) missingCustomerConditions() []string {
 	}{
 		{reachesCustomers(eval.permission), "the channel isn't email"},
 		{eval.record.Relationship() == event.RelationshipCustomer, "not a customer"},
-		{eval.record.AddressFromSale(), "address not from a sale"},
+		{eval.record.addressFromSale(), "address not from a sale"},
 		{eval.question.SimilarGoods, "no similar goods"},
-		{eval.record.OptOutNoticeGiven(), "no opt-out notice at collection"},
+		{eval.record.optOutNoticeGiven(), "no opt-out notice at collection"},
 		{!eval.facts.isSaleErased(), "no sale since the erasure"},
 		{eval.hasRecentSale(), "no sale within " + durationText(eval.permission.CustomerFor)},
 	} {

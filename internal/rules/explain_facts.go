@@ -89,9 +89,9 @@ func (eval *evaluation) customerFacts() []string {
 
 	return append(sale, facts("kind", eval.permission.Kind,
 		"relationship", relationshipText(eval.record.Relationship()),
-		"address_from_sale", eval.record.AddressFromSale(),
+		"address_from_sale", eval.record.addressFromSale(),
 		"similar_goods", eval.question.SimilarGoods,
-		"opt_out_notice_given", eval.record.OptOutNoticeGiven())...)
+		"opt_out_notice_given", eval.record.optOutNoticeGiven())...)
 }
 
 func (eval *evaluation) contractFacts() []string {
@@ -106,7 +106,7 @@ func (eval *evaluation) laterConsentFacts() []string {
 }
 
 func (eval *evaluation) businessFacts() []string {
-	return facts("kind", eval.permission.Kind, "business", eval.record.Business(),
+	return facts("kind", eval.permission.Kind, "business", eval.record.business(),
 		"asked_as_business", eval.question.SubjectType == consent.Business)
 }
 

@@ -538,8 +538,8 @@ func TestUndatedFacts(t *testing.T) {
 	if got := r.authorised(w.permission(t, name).ID); got != onDay(30) {
 		t.Errorf("authorised() = %v, want %v (the time of the first import)", got, onDay(30))
 	}
-	if r.Business() {
-		t.Error("Business() after the third import = true, want false")
+	if r.business() {
+		t.Error("business() after the third import = true, want false")
 	}
 	l.write(event.Event{Kind: event.AttributesSet, OccurredAt: onDay(100),
 		Attributes: event.Attributes{GuardianAuthorised: &no}})
@@ -553,7 +553,7 @@ func TestUndatedFacts(t *testing.T) {
 	if names := l.record.Expand(l.c.Names).Authorised; len(names) > 0 {
 		t.Errorf("Expand().Authorised after a guardian's refusal = %q, want none", names)
 	}
-	if r = l.record; r.GuardianAuthorised() ||
+	if r = l.record; r.guardianAuthorised() ||
 		r.authorised(w.permission(t, name).ID) > notAuthorised {
 		t.Error("an undated import overrode the guardian's refusal, want the refusal to stay " +
 			"in effect")

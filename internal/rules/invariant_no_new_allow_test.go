@@ -87,7 +87,7 @@ func checkElsewhere(t *rapid.T) {
 		e := event.Event{Kind: event.AttributesSet, OccurredAt: here.now}
 		switch rapid.IntRange(0, 3).Draw(t, "limit") {
 		case 0:
-			if other.GuardianAuthorised() || slices.ContainsFunc(other.facts(), isAuthorisation) {
+			if other.guardianAuthorised() || slices.ContainsFunc(other.facts(), isAuthorisation) {
 				continue // the authorisation would be merged with the birth date
 			}
 			if here.ids[0].record.residences() == nil && here.record().residences() != nil {

@@ -54,18 +54,18 @@ func (r Record) BirthDate() event.Date {
 // Country returns the subject's country, or zeros.
 func (r Record) Country() [2]byte { return r.attributes().country() }
 
-// GuardianAuthorised reports whether a parent or guardian has given authorization. Art. 8 GDPR.
-func (r Record) GuardianAuthorised() bool { return r.attributes().isTrue(answerGuardian) }
+// guardianAuthorised reports whether a parent or guardian has given authorization. Art. 8 GDPR.
+func (r Record) guardianAuthorised() bool { return r.attributes().isTrue(answerGuardian) }
 
 // Relationship returns the recorded relationship, or RelationshipUnknown.
 func (r Record) Relationship() event.Relationship { return r.attributes().relationship() }
 
-// AddressFromSale reports whether the address was obtained in a sale. Sec. 7(3) no. 1 UWG.
-func (r Record) AddressFromSale() bool { return r.attributes().isTrue(answerSale) }
+// addressFromSale reports whether the address was obtained in a sale. Sec. 7(3) no. 1 UWG.
+func (r Record) addressFromSale() bool { return r.attributes().isTrue(answerSale) }
 
-// OptOutNoticeGiven reports whether the subject was informed at collection how to object. Sec. 7(3)
+// optOutNoticeGiven reports whether the subject was informed at collection how to object. Sec. 7(3)
 // no. 4 UWG.
-func (r Record) OptOutNoticeGiven() bool { return r.attributes().isTrue(answerOptOut) }
+func (r Record) optOutNoticeGiven() bool { return r.attributes().isTrue(answerOptOut) }
 
 // LacksSaleDay reports whether the last sale was recorded without its date. The stored time is then
 // at best the time of recording, and has its lowest bit set.
@@ -76,8 +76,8 @@ func (r Record) LacksSaleDay() bool {
 // ContractActive reports whether the subject has an active contract (Art. 6(1)(b) GDPR).
 func (r Record) ContractActive() bool { return r.attributes().isTrue(answerContract) }
 
-// Business reports whether the subject is recorded as a business. Sec. 7(2) no. 1 UWG.
-func (r Record) Business() bool { return r.attributes().isTrue(answerBusiness) }
+// business reports whether the subject is recorded as a business. Sec. 7(2) no. 1 UWG.
+func (r Record) business() bool { return r.attributes().isTrue(answerBusiness) }
 
 func (a attributes) birthDate() event.Date {
 	bits := a >> dateShift

@@ -71,7 +71,7 @@ func (r Record) withDenialsOf(other Record, t *policy.Tenant, matcher *submissio
 	m := denialMerger{foldState: newFoldState(r, len(denials), r.ownContext()), t: t}
 	m.matcher = matcher
 	m.isMerge = true
-	m.authorised = r.GuardianAuthorised() &&
+	m.authorised = r.guardianAuthorised() &&
 		consent.Time(r.fact(factAuthorised, 0)) > other.subjectTime(guardianRefused)
 
 	// Revocations copied from a third id by an earlier merge must not lift the other id's opt-outs.

@@ -122,8 +122,8 @@ func TestAttributes(t *testing.T) {
 	}
 	if r.BirthDate() != (dateOf(2011, 7, 24)) || r.Country() != [2]byte{'A', 'T'} ||
 		r.Relationship() != event.RelationshipCustomer ||
-		!r.GuardianAuthorised() || !r.AddressFromSale() || r.OptOutNoticeGiven() ||
-		!r.ContractActive() || !r.Business() {
+		!r.guardianAuthorised() || !r.addressFromSale() || r.optOutNoticeGiven() ||
+		!r.ContractActive() || !r.business() {
 		t.Errorf("attribute getters don't match the folded attributes %+v",
 			r.Expand(c.Names).Attributes)
 	}
@@ -181,7 +181,7 @@ func readAll(r Record, p *policy.Permission) Consent {
 	r.BirthDate()
 	r.Country()
 	r.Relationship()
-	r.GuardianAuthorised()
+	r.guardianAuthorised()
 	r.Newest()
 	r.Index()
 	return r.Consent(p)

@@ -28,7 +28,7 @@ type Result struct {
 // that was applied before, and returns no results for it. When Apply returns, the changes are
 // visible and written to the ledger, but not yet durable: see Sync.
 //
-// An error is fatal for this replica: the entry is invalid (ErrEntry), or the ledger failed. None
+// An error is fatal for this replica: the entry is invalid (errEntry), or the ledger failed. None
 // of the entry's changes are visible in that case.
 func (s *Store) Apply(index uint64, text []byte) ([]Result, error) {
 	// Skip before decoding, because a restart may redeliver every entry of a large import.
@@ -107,7 +107,7 @@ func (st *state) timesOf(entry *decodedEntry) (EntryTimes, error) {
 	if times.Stamp > event.MaxTime {
 		return EntryTimes{}, fmt.Errorf(
 			"%w: timestamp %d is after the year 2248: correct the leader's clock",
-			ErrEntry, times.Stamp)
+			errEntry, times.Stamp)
 	}
 
 	// Entries in the first release's format have only Stamp, so use it for Now and DueBy too.
@@ -197,7 +197,7 @@ func (a *entryApplier) run(command *decodedCommand) Result {
 		return startTerm(txn, command)
 	case a.restorer.isPending():
 		// The commands below are rejected during a restore. Those above do their own check.
-		return Result{Err: ErrRestoring}
+		return Result{Err: errRestoring}
 	case command.Refold != nil:
 		return applyRefold(txn, command.Refold)
 	case command.Import != nil:

@@ -96,7 +96,7 @@ func TestStampsAreMonotonic(t *testing.T) {
 		t.Errorf("write().Stamp = %d, want %d", got.Stamp, last+1)
 	}
 	_, err := f.store.Apply(f.index()+1, EncodeEntry(event.MaxTime+1, nil))
-	if !errors.Is(err, ErrEntry) {
+	if !errors.Is(err, errEntry) {
 		t.Errorf("Apply(entry with a timestamp after MaxTime) = %v, want ErrEntry", err)
 	}
 }
@@ -108,7 +108,7 @@ func TestApplyRejectsCorruptEntry(t *testing.T) {
 	before := stateHash(t, f.store)
 	entry := EncodeEntry(f.stamp+1, []Command{f.command(nthKey(1), eventAt(event.Withdrawn, 0))})
 	entry[20] ^= 1
-	if _, err := f.store.Apply(2, entry); !errors.Is(err, ErrEntry) {
+	if _, err := f.store.Apply(2, entry); !errors.Is(err, errEntry) {
 		t.Errorf("Apply(corrupt entry) = %v, want ErrEntry", err)
 	}
 	if f.store.Applied() != 1 || stateHash(t, f.store) != before {

@@ -189,7 +189,7 @@ func TestCallerNeedsRules(t *testing.T) {
 	if c, err := DecodeCommand(want); err != nil || !cmp.Equal(c, named) {
 		t.Errorf("DecodeCommand() = %+v, %v, want %+v", c, err, named)
 	}
-	if _, err := DecodeCommandBy(want, version.FirstRules); !errors.Is(err, ErrEntry) {
+	if _, err := DecodeCommandBy(want, version.FirstRules); !errors.Is(err, errEntry) {
 		t.Errorf("DecodeCommandBy(FirstRules) = %v, want ErrEntry", err)
 	}
 	wrapped := plain
@@ -222,7 +222,7 @@ func FuzzDecodeEventValue(f *testing.F) {
 	f.Fuzz(func(t *testing.T, value []byte) {
 		got, err := decodeEventValue(key, value)
 		if err != nil {
-			if !errors.Is(err, ErrLedger) {
+			if !errors.Is(err, errLedger) {
 				t.Fatalf("decodeEventValue() = %v, want ErrLedger", err)
 			}
 			return

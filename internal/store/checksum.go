@@ -191,7 +191,7 @@ func (s *Store) StateHash() ([32]byte, error) {
 	return [32]byte(sum.Sum(nil)), err
 }
 
-// writeVerified writes the state without its applied index. It returns ErrLedger if the records in
+// writeVerified writes the state without its applied index. It returns errLedger if the records in
 // the ledger, the records in memory and the running checksum don't agree.
 func (st *state) writeVerified(out *snapshotWriter) error {
 	// The metadata comes from memory, because the ledger has none before the first entry.
@@ -220,15 +220,15 @@ func (st *state) writeVerified(out *snapshotWriter) error {
 
 	if records != st.memory.Len() {
 		return fmt.Errorf("%w: record count mismatch: %d on disk, %d in memory",
-			ErrLedger, records, st.memory.Len())
+			errLedger, records, st.memory.Len())
 	}
 	if st.sumRecords() != st.recordSum.Load() {
-		return fmt.Errorf("%w: the checksum doesn't match the records", ErrLedger)
+		return fmt.Errorf("%w: the checksum doesn't match the records", errLedger)
 	}
 	return out.to.Flush()
 }
 
-// compareWithMemory returns ErrLedger if a record in the ledger differs from its copy in memory.
+// compareWithMemory returns errLedger if a record in the ledger differs from its copy in memory.
 func (st *state) compareWithMemory(key, value []byte) error {
 	inLedger, err := decodeRecordValue(nil, key, value)
 	if err != nil {
@@ -238,7 +238,7 @@ func (st *state) compareWithMemory(key, value []byte) error {
 	var buf Buffer
 	inMemory := st.memory.Get(decodeKey(key[1:]), &buf)
 	if !slices.Equal(inMemory, inLedger) {
-		return fmt.Errorf("%w: record %x differs between disk and memory", ErrLedger, key)
+		return fmt.Errorf("%w: record %x differs between disk and memory", errLedger, key)
 	}
 	return nil
 }

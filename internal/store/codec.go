@@ -43,13 +43,13 @@ func readFields(data []byte) fieldReader { return fieldReader{codec.Reader{Rest:
 // more reports whether fields remain. It is false after an error.
 func (r *fieldReader) more() bool { return r.Err == nil && len(r.Rest) > 0 }
 
-// valueError wraps the reader's error, if any, in ErrLedger. The message identifies the value by
+// valueError wraps the reader's error, if any, in errLedger. The message identifies the value by
 // the item description and its key.
 func (r *fieldReader) valueError(item string, key []byte) error {
 	if r.Err == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: decoding %s %x: %w", ErrLedger, item, key, withErrFormat(r.Err))
+	return fmt.Errorf("%w: decoding %s %x: %w", errLedger, item, key, withErrFormat(r.Err))
 }
 
 func (r *fieldReader) uint64() uint64 {

@@ -368,7 +368,7 @@ func appendRestore(dst []byte, c *RestoreCommand, rulesVersion version.Rules) []
 	return append(dst, c.Piece...)
 }
 
-// DecodeCommand decodes the result of EncodeCommand, or returns ErrEntry.
+// DecodeCommand decodes the result of EncodeCommand, or returns errEntry.
 func DecodeCommand(text []byte) (Command, error) {
 	return DecodeCommandBy(text, rules.KnownRules().Newest)
 }
@@ -378,7 +378,7 @@ func DecodeCommand(text []byte) (Command, error) {
 func DecodeCommandBy(text []byte, known version.Rules) (Command, error) {
 	c, err := decodeCommand(text, known)
 	if err != nil {
-		return Command{}, fmt.Errorf("%w: %w", ErrEntry, err)
+		return Command{}, fmt.Errorf("%w: %w", errEntry, err)
 	}
 	return c.Command, nil
 }

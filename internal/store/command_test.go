@@ -77,7 +77,7 @@ func TestOlderVersionStopsUntilUpgraded(t *testing.T) {
 	}
 	before := stateHash(t, s)
 	_, err := s.Apply(2, newer.log[1])
-	if !errors.Is(err, ErrEntry) || !errors.Is(err, ErrFormat) ||
+	if !errors.Is(err, errEntry) || !errors.Is(err, ErrFormat) ||
 		!strings.Contains(err.Error(), "install v9.8.7") {
 		t.Fatalf("Apply(command with newer rules) = %v, want ErrEntry and ErrFormat containing "+
 			"\"install v9.8.7\"", err)

@@ -66,9 +66,9 @@ func (b *costBudget) isExceeded() bool {
 	return b.isLimited && (b.spent > maxCost || b.refolded > maxRefolded)
 }
 
-// ErrSummaryPending is returned by FitToBudget while a history is being summarized in the
+// errSummaryPending is returned by FitToBudget while a history is being summarized in the
 // background.
-var ErrSummaryPending = errors.New("the server is still indexing an id's long history")
+var errSummaryPending = errors.New("the server is still indexing an id's long history")
 
 // Cost estimates how much history a command reads.
 type Cost struct {
@@ -237,7 +237,7 @@ func (c *Command) IsDivisible() bool {
 // FitToBudget bounds the work that a command does on long histories, assuming that no other command
 // changes them first, and returns the write to propose. If the command exceeds the budget, blocking
 // events for those histories are dated at their arrival. If that isn't enough, it returns
-// consent.ErrLongHistory or ErrSummaryPending. A write with only blocking events is rejected only
+// consent.ErrLongHistory or errSummaryPending. A write with only blocking events is rejected only
 // if it is an import, which is retried.
 func (s *Store) FitToBudget(command Command, cost Cost, now consent.Time) (*WriteCommand, error) {
 	err := s.dryRun(command, cost, now)
@@ -251,7 +251,7 @@ func (s *Store) FitToBudget(command Command, cost Cost, now consent.Time) (*Writ
 		// Let the sender split the command: each half may fit the budget without dropping
 		// timestamps.
 		return command.Write, err
-	case command.Write.Import && errors.Is(err, ErrSummaryPending):
+	case command.Write.Import && errors.Is(err, errSummaryPending):
 		// Let the import retry once the summary is built. Imports usually replay old opt-outs,
 		// which would look new if their timestamps were dropped.
 		return command.Write, err

@@ -163,22 +163,22 @@ func TestFitToBudget(t *testing.T) {
 	}
 }
 
-// TestFitWhileSummarizing checks that a consent fails with ErrSummaryPending until the background
+// TestFitWhileSummarizing checks that a consent fails with errSummaryPending until the background
 // job has summarized the history, while an opt-out is accepted immediately.
 func TestFitWhileSummarizing(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	l := newLongID(t, Options{}, "withdrawals in turns", maxCost/costSummarized+1, 0)
-	if _, err := l.limit(longCommands["consent"](l)); !errors.Is(err, ErrSummaryPending) {
-		t.Errorf("limit(consent) = %v, want %v", err, ErrSummaryPending)
+	if _, err := l.limit(longCommands["consent"](l)); !errors.Is(err, errSummaryPending) {
+		t.Errorf("limit(consent) = %v, want %v", err, errSummaryPending)
 	}
 	if _, err := l.limit(longCommands["late withdrawal"](l)); err != nil {
 		t.Errorf("limit(late withdrawal) = %v, want nil", err)
 	}
 	nightly := l.command(nthKey(1), l.last)
 	nightly.Write.Import = true
-	if _, err := l.limit(nightly); !errors.Is(err, ErrSummaryPending) {
-		t.Errorf("limit(imported replay of an opt-out) = %v, want %v", err, ErrSummaryPending)
+	if _, err := l.limit(nightly); !errors.Is(err, errSummaryPending) {
+		t.Errorf("limit(imported replay of an opt-out) = %v, want %v", err, errSummaryPending)
 	}
 	if err := l.store.BuildSummaries(t.Context()); err != nil {
 		t.Fatal(err)

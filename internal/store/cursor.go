@@ -27,7 +27,7 @@ func (c *cursor) scanPrefix(prefix []byte, f func(key, value []byte) error) (err
 			UpperBound: []byte{c.prefix + 1},
 		}
 		if c.iter, err = c.from.NewIter(&bounds); err != nil {
-			return fmt.Errorf("%w: %w", ErrLedger, err)
+			return fmt.Errorf("%w: %w", errLedger, err)
 		}
 	}
 	if needsSeek {

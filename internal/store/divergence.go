@@ -44,7 +44,7 @@ func readAgreement(from pebble.Reader) (Agreement, error) {
 
 	isValid := len(value) == 1 && Agreement(value[0]) <= Migrated
 	if !isValid {
-		return Settled, fmt.Errorf("%w: invalid replica divergence marker %x", ErrLedger, value)
+		return Settled, fmt.Errorf("%w: invalid replica divergence marker %x", errLedger, value)
 	}
 	return Agreement(value[0]), nil
 }
@@ -62,7 +62,7 @@ func writeAgreement(to pebble.Writer, agreement Agreement) error {
 func (s *Store) Agreement() Agreement { return s.state.Load().settings.Load().agreement }
 
 // SetAgreement durably overrides the Agreement marker. It is for callers that know which release
-// wrote the state, or that no other replica exists. It returns ErrRestoring during a restore.
+// wrote the state, or that no other replica exists. It returns errRestoring during a restore.
 func (s *Store) SetAgreement(agreement Agreement) error {
 	s.applying.Lock()
 	defer s.applying.Unlock()
@@ -71,7 +71,7 @@ func (s *Store) SetAgreement(agreement Agreement) error {
 		// Refuse during a restore, because a restart would open the frozen copy of the ledger and
 		// lose this write.
 		if st.pendingRestore != nil {
-			return ErrRestoring
+			return errRestoring
 		}
 
 		writeErr := writeAgreement(st.ledger.db, agreement)
@@ -100,7 +100,7 @@ func markDeviating(txn *entryTxn) {
 
 // ReplacedSnapshot returns the state that a pending restore will replace, as of the restore's first
 // step. Using this snapshot as the data to restore loses no write. ReplacedSnapshot must be called
-// before the restore has received all its data. It returns ErrRestoreEnded if no restore of the
+// before the restore has received all its data. It returns errRestoreEnded if no restore of the
 // epoch is pending.
 //
 // Store.Snapshot can't be used instead: if one restore directly follows another, that snapshot
@@ -111,13 +111,13 @@ func (s *Store) ReplacedSnapshot(epoch uint64) (*Snapshot, error) {
 
 	restore := s.state.Load().pendingRestore
 	if restore == nil || restore.epoch != epoch {
-		return nil, ErrRestoreEnded
+		return nil, errRestoreEnded
 	}
 
 	// The builder may already have finished or failed, and closed the snapshot.
 	snapshot := restore.replaced.snapshot
 	if !snapshot.share() {
-		return nil, ErrRestoreEnded
+		return nil, errRestoreEnded
 	}
 	return snapshot, nil
 }

@@ -251,7 +251,7 @@ func removeDue(txn *entryTxn) {
 // parseDueKey splits an expiry index key into the due time and the event key.
 func parseDueKey(key []byte) (due consent.Time, ev []byte, err error) {
 	if len(key) != dueKeyBytes {
-		return 0, nil, fmt.Errorf("%w: invalid expiry key %x", ErrLedger, key)
+		return 0, nil, fmt.Errorf("%w: invalid expiry key %x", errLedger, key)
 	}
 	return consent.Time(binary.BigEndian.Uint64(key[1:])),
 		append([]byte{prefixEvent}, key[1+8:]...), nil

@@ -13,15 +13,15 @@ var (
 	// ErrClosed is returned by methods called after Close.
 	ErrClosed = errors.New("the store is closed")
 
-	// ErrEntry is returned by Apply for an unreadable or invalid entry. Continuing would make the
+	// errEntry is returned by Apply for an unreadable or invalid entry. Continuing would make the
 	// replicas diverge.
-	ErrEntry = errors.New("invalid log entry")
+	errEntry = errors.New("invalid log entry")
 
-	// ErrLedger is returned for a ledger that is damaged, or that a later version wrote.
-	ErrLedger = errors.New("damaged ledger")
+	// errLedger is returned for a ledger that is damaged, or that a later version wrote.
+	errLedger = errors.New("damaged ledger")
 
 	// ErrFormat is returned for data that another version of consentd wrote. The error may also
-	// wrap ErrLedger for a ledger, or ErrSnapshot for a snapshot.
+	// wrap errLedger for a ledger, or ErrSnapshot for a snapshot.
 	ErrFormat = errors.New("written by another version of consentd: run that version")
 
 	// ErrSnapshot is returned by Restore for a truncated or corrupt snapshot. A restore command
@@ -33,16 +33,16 @@ var (
 	ErrNotEmpty = apierrors.WithText(consent.ErrBackup, "the cluster isn't empty, and nothing was "+
 		"changed: add --replace to replace its data. Consents since the backup will be lost")
 
-	// ErrRestoring is the result of a command that isn't allowed during a restore.
-	ErrRestoring = fmt.Errorf("%w: %w", consent.ErrNotWritten, consent.ErrRestoring)
+	// errRestoring is the result of a command that isn't allowed during a restore.
+	errRestoring = fmt.Errorf("%w: %w", consent.ErrNotWritten, consent.ErrRestoring)
 
-	// ErrRestoreEnded is the result of a restore step if the restore is no longer pending.
-	ErrRestoreEnded = fmt.Errorf("%w: the restore was interrupted and changed nothing: run it "+
+	// errRestoreEnded is the result of a restore step if the restore is no longer pending.
+	errRestoreEnded = fmt.Errorf("%w: the restore was interrupted and changed nothing: run it "+
 		"again", consent.ErrBackup)
 
-	// ErrRestored is returned for a Tenant value that was obtained before a restore, because a
+	// errRestored is returned for a Tenant value that was obtained before a restore, because a
 	// restore may renumber tenants and names.
-	ErrRestored = fmt.Errorf("%w: a backup was restored during the request", consent.ErrNotReady)
+	errRestored = fmt.Errorf("%w: a backup was restored during the request", consent.ErrNotReady)
 
 	// errRetentionRestored aborts a retention pass or a purge after the state was replaced.
 	errRetentionRestored = fmt.Errorf("%w: deletion was interrupted by a restore",
@@ -55,11 +55,11 @@ var (
 	ErrTooManyTenants = errors.New("the cluster has reached the limit of 4,194,303 tenants: use " +
 		"another cluster for more")
 
-	// ErrMemberID is the result of a member command with an invalid id.
-	ErrMemberID = errors.New("invalid node id: use 1 to 64 bytes")
+	// errMemberID is the result of a member command with an invalid id.
+	errMemberID = errors.New("invalid node id: use 1 to 64 bytes")
 
-	// ErrTooManyMembers is the result of a member command that would add too many learners.
-	ErrTooManyMembers = errors.New("the cluster has reached the limit of 1,024 replicas: remove " +
+	// errTooManyMembers is the result of a member command that would add too many learners.
+	errTooManyMembers = errors.New("the cluster has reached the limit of 1,024 replicas: remove " +
 		"unused members")
 
 	// ErrRequestID is the result of a write without a request id, or with one that isn't a UUIDv7.

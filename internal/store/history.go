@@ -130,7 +130,7 @@ func scanSubjects(
 
 	iter, err := from.NewIter(&eventOptions)
 	if err != nil {
-		return fmt.Errorf("%w: %w", ErrLedger, err)
+		return fmt.Errorf("%w: %w", errLedger, err)
 	}
 	defer func() { err = closeIter(iter, err) }()
 
@@ -217,7 +217,7 @@ func readEventHeader(value []byte) (reader fieldReader, stored storedEvent, head
 	return reader, stored, header
 }
 
-// decodeEventValue decodes an event from its ledger key and value, or returns ErrLedger.
+// decodeEventValue decodes an event from its ledger key and value, or returns errLedger.
 func decodeEventValue(key, value []byte) (storedEvent, error) {
 	reader, stored, header := readEventHeader(value)
 	stored.caller = string(header.caller)

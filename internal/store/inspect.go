@@ -223,10 +223,10 @@ func (i *inspector) toggleLinked(key []byte) {
 	i.linked[1] ^= subject[1]
 }
 
-// checkLength returns ErrLedger unless key is want bytes long.
+// checkLength returns errLedger unless key is want bytes long.
 func checkLength(key []byte, want int) error {
 	if len(key) != want {
-		return fmt.Errorf("%w: key %x has %d bytes, expected %d", ErrLedger, key, len(key), want)
+		return fmt.Errorf("%w: key %x has %d bytes, expected %d", errLedger, key, len(key), want)
 	}
 	return nil
 }
@@ -234,7 +234,7 @@ func checkLength(key []byte, want int) error {
 // finish verifies that all data referenced by the records is present and readable.
 func (i *inspector) finish() error {
 	if i.linked != (Key{}) {
-		return fmt.Errorf("%w: missing record for a linked id", ErrLedger)
+		return fmt.Errorf("%w: missing record for a linked id", errLedger)
 	}
 
 	metadata, err := readMetadata(i.ledger.db)
@@ -243,7 +243,7 @@ func (i *inspector) finish() error {
 	}
 	if !acceptsWrites(&metadata) {
 		return fmt.Errorf("%w: timestamp %d or request expiry horizon %d is out of range",
-			ErrLedger, metadata.stamp, metadata.horizon)
+			errLedger, metadata.stamp, metadata.horizon)
 	}
 	i.contents.Index = metadata.applied
 	i.contents.Epoch = metadata.epoch

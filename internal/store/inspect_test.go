@@ -149,8 +149,8 @@ func TestBackupNeedsItsEventsRules(t *testing.T) {
 // starts with a format version, the restore must report corruption instead of crashing.
 func TestEmptyValuesAreRefused(t *testing.T) {
 	t.Parallel()
-	if _, err := decodeMeta([]byte{}); !errors.Is(err, ErrLedger) {
-		t.Errorf("decodeMeta(empty) = %v, want %v", err, ErrLedger)
+	if _, err := decodeMeta([]byte{}); !errors.Is(err, errLedger) {
+		t.Errorf("decodeMeta(empty) = %v, want %v", err, errLedger)
 	}
 
 	// The first pair gives the reader a buffer, so the empty value isn't nil.

@@ -198,8 +198,8 @@ func TestRestoreOfUnloadableRecords(t *testing.T) {
 	}
 	before := it.store.Stats().RecordBytes
 
-	if err := it.store.Restore(bytes.NewReader(snapshotOf(t, from))); !errors.Is(err, ErrLedger) {
-		t.Fatalf("Restore = %v, want %v", err, ErrLedger)
+	if err := it.store.Restore(bytes.NewReader(snapshotOf(t, from))); !errors.Is(err, errLedger) {
+		t.Fatalf("Restore = %v, want %v", err, errLedger)
 	}
 	it.checkOptOuts()
 	if stateHash(t, it.store) != it.old || it.store.Stats().RecordBytes != before {

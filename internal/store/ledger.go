@@ -142,7 +142,7 @@ func ledgerOptions(fs vfs.FS, log *slog.Logger, failed func(error)) *pebble.Opti
 				failed(fmt.Errorf("ledger disk error: %w", WithCorruptFile(err)))
 			},
 			DataCorruption: func(info pebble.DataCorruptionInfo) {
-				failed(fmt.Errorf("%w: %s: %w", ErrLedger, info.Path, info.Details))
+				failed(fmt.Errorf("%w: %s: %w", errLedger, info.Path, info.Details))
 			},
 		},
 	}
@@ -220,7 +220,7 @@ func get(from pebble.Reader, key []byte) ([]byte, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrLedger, WithCorruptFile(err))
+		return nil, fmt.Errorf("%w: %w", errLedger, WithCorruptFile(err))
 	}
 	return bytes.Clone(value), closer.Close()
 }
@@ -244,7 +244,7 @@ func iterate(
 ) (err error) {
 	iter, err := from.NewIter(options)
 	if err != nil {
-		return fmt.Errorf("%w: %w", ErrLedger, err)
+		return fmt.Errorf("%w: %w", errLedger, err)
 	}
 	defer func() { err = closeIter(iter, err) }()
 
@@ -257,7 +257,7 @@ func visit(iter *pebble.Iterator, ok bool, f func(key, value []byte) error) erro
 	for ; ok; ok = iter.Next() {
 		value, err := iter.ValueAndErr()
 		if err != nil {
-			return fmt.Errorf("%w: %w", ErrLedger, WithCorruptFile(err))
+			return fmt.Errorf("%w: %w", errLedger, WithCorruptFile(err))
 		}
 
 		err = f(iter.Key(), value)
@@ -270,7 +270,7 @@ func visit(iter *pebble.Iterator, ok bool, f func(key, value []byte) error) erro
 	}
 
 	if err := iter.Error(); err != nil {
-		return fmt.Errorf("%w: %w", ErrLedger, WithCorruptFile(err))
+		return fmt.Errorf("%w: %w", errLedger, WithCorruptFile(err))
 	}
 	return nil
 }
@@ -279,7 +279,7 @@ func visit(iter *pebble.Iterator, ok bool, f func(key, value []byte) error) erro
 func closeIter(iter *pebble.Iterator, err error) error {
 	closeErr := iter.Close()
 	if err == nil && closeErr != nil {
-		return fmt.Errorf("%w: %w", ErrLedger, WithCorruptFile(closeErr))
+		return fmt.Errorf("%w: %w", errLedger, WithCorruptFile(closeErr))
 	}
 	return err
 }
@@ -492,11 +492,11 @@ func decodeRecordValue(buf []uint64, key, value []byte) ([]uint64, error) {
 	switch {
 	case len(key) != subjectPrefixBytes:
 		return nil, fmt.Errorf("%w: key %x has %d bytes, expected %d",
-			ErrLedger, key, len(key), subjectPrefixBytes)
+			errLedger, key, len(key), subjectPrefixBytes)
 	case size <= 0 || size%wordBytes != 0 || size/wordBytes > recordmem.MaxRecordWords:
-		return nil, fmt.Errorf("%w: record %x has invalid length %d", ErrLedger, key, len(value))
+		return nil, fmt.Errorf("%w: record %x has invalid length %d", errLedger, key, len(value))
 	case recordChecksum(key, value[recordChecksumBytes:]) != binary.LittleEndian.Uint32(value):
-		return nil, fmt.Errorf("%w: checksum mismatch in record %x", ErrLedger, key)
+		return nil, fmt.Errorf("%w: checksum mismatch in record %x", errLedger, key)
 	}
 
 	buf = slices.Grow(buf[:0], size/wordBytes)
@@ -505,7 +505,7 @@ func decodeRecordValue(buf []uint64, key, value []byte) ([]uint64, error) {
 	}
 
 	if err := rules.Record(buf).Validate(); err != nil {
-		return nil, fmt.Errorf("%w: invalid record %x: %w", ErrLedger, key, withErrFormat(err))
+		return nil, fmt.Errorf("%w: invalid record %x: %w", errLedger, key, withErrFormat(err))
 	}
 	return buf, nil
 }

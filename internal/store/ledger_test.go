@@ -210,13 +210,13 @@ func TestDamagedRecordsAreRefused(t *testing.T) {
 			if err := db.Set(key, tt.damage(value), nil); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := s.StateHash(); !errors.Is(err, ErrLedger) {
+			if _, err := s.StateHash(); !errors.Is(err, errLedger) {
 				t.Errorf("StateHash = %v, want ErrLedger", err)
 			}
 			closeStore(t, s)
 			if _, err := Open(
 				Options{FS: o.FS, Dir: o.Dir, Logger: discardLogger},
-			); !errors.Is(err, ErrLedger) {
+			); !errors.Is(err, errLedger) {
 				t.Errorf("Open = %v, want ErrLedger", err)
 			}
 		})
@@ -224,7 +224,7 @@ func TestDamagedRecordsAreRefused(t *testing.T) {
 }
 
 // TestNewerValuesReturnErrFormat writes values in a newer format to the ledger. The error must
-// match ErrFormat as well as ErrLedger, because an operator who suspects corruption would delete
+// match ErrFormat as well as errLedger, because an operator who suspects corruption would delete
 // the data.
 func TestNewerValuesReturnErrFormat(t *testing.T) {
 	t.Parallel()
@@ -273,7 +273,7 @@ func TestNewerValuesReturnErrFormat(t *testing.T) {
 				t.Fatal(err)
 			}
 			l.release()
-			if _, err := Open(o); !errors.Is(err, ErrFormat) || !errors.Is(err, ErrLedger) {
+			if _, err := Open(o); !errors.Is(err, ErrFormat) || !errors.Is(err, errLedger) {
 				t.Errorf("Open = %v, want ErrLedger and ErrFormat", err)
 			}
 		})
@@ -288,7 +288,7 @@ func TestNewerEventReturnsErrFormat(t *testing.T) {
 	ev := event.AppendEvent(nil, event.Event{Kind: event.Withdrawn})
 	value[len(value)-len(ev)] = byte(version.NewestRules) + 2
 	_, err := decodeEventValue(eventKey(nil, nthKey(1), eventPosition{}), value)
-	if !errors.Is(err, ErrFormat) || !errors.Is(err, ErrLedger) {
+	if !errors.Is(err, ErrFormat) || !errors.Is(err, errLedger) {
 		t.Errorf("decodeEventValue(newer format) = %v, want ErrLedger and ErrFormat", err)
 	}
 }
@@ -376,7 +376,7 @@ func TestReadErrorsAreReported(t *testing.T) {
 			return scanEvents(ledger, subjectPrefix(nil, nthKey(1)), nil)
 		},
 	} {
-		if err := read(); !errors.Is(err, ErrLedger) || !errors.Is(err, errBroken) {
+		if err := read(); !errors.Is(err, errLedger) || !errors.Is(err, errBroken) {
 			t.Errorf("reading %s: got %v, want ErrLedger and %v", name, err, errBroken)
 		}
 	}

@@ -149,13 +149,13 @@ func decodeLinksValue(key, value []byte) (l storedLinks, err error) {
 	return l, err
 }
 
-// readLinks reads the links of a subject whose record says that it has some. It returns ErrLedger
+// readLinks reads the links of a subject whose record says that it has some. It returns errLedger
 // if they are missing.
 func readLinks(from pebble.Reader, subject Key) (storedLinks, error) {
 	links, found, err := findLinks(from, subject)
 	if err == nil && !found {
 		err = fmt.Errorf("%w: missing link record for pseudonym %x",
-			ErrLedger, appendKey(nil, subject))
+			errLedger, appendKey(nil, subject))
 	}
 	return links, err
 }
@@ -183,7 +183,7 @@ func (r *eventReader) storedLinks(subject Key) (storedLinks, error) {
 // OwnRecord returns two records of a subject from one snapshot: own excludes the blocking events of
 // linked ids, and served, which checks use, includes them. They are equal for a subject without
 // links, and nil if there is no record. OwnRecord reads from disk. It returns the same errors as
-// RecordOf, plus ErrClosed and ErrLedger.
+// RecordOf, plus ErrClosed and errLedger.
 func (s *Store) OwnRecord(t *policy.Tenant, key Key) (own, served rules.Record, err error) {
 	err = s.withSnapshot(t, func(_ *state, pinned *pebble.Snapshot) (err error) {
 		own, served, err = readRecords(pinned, key)

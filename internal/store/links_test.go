@@ -369,7 +369,7 @@ func TestInspectIncompleteLinks(t *testing.T) {
 	if err != nil || !left {
 		t.Fatalf("readSnapshot() = %v, skipped a links entry = %t, want nil, true", err, left)
 	}
-	if err := i.finish(); !errors.Is(err, ErrLedger) {
+	if err := i.finish(); !errors.Is(err, errLedger) {
 		t.Errorf("finish() = %v, want ErrLedger", err)
 	}
 }

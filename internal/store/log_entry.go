@@ -98,17 +98,17 @@ type decodedEntry struct {
 	commands []decodedCommand
 }
 
-// decodeEntry returns the content of an entry. It returns ErrEntry if the entry is damaged, or if a
+// decodeEntry returns the content of an entry. It returns errEntry if the entry is damaged, or if a
 // command needs a newer rules version than the given one.
 func decodeEntry(entry []byte, known version.Rules) (decodedEntry, error) {
 	if len(entry) < minEntryBytes {
-		return decodedEntry{}, fmt.Errorf("%w: too short (%d bytes)", ErrEntry, len(entry))
+		return decodedEntry{}, fmt.Errorf("%w: too short (%d bytes)", errEntry, len(entry))
 	}
 
 	body := entry[:len(entry)-checksumBytes]
 	checksum := binary.LittleEndian.Uint32(entry[len(body):])
 	if crc32.Checksum(body, codec.Castagnoli) != checksum {
-		return decodedEntry{}, fmt.Errorf("%w: checksum mismatch (%d bytes)", ErrEntry, len(entry))
+		return decodedEntry{}, fmt.Errorf("%w: checksum mismatch (%d bytes)", errEntry, len(entry))
 	}
 
 	reader := readFields(body)
@@ -119,12 +119,12 @@ func decodeEntry(entry []byte, known version.Rules) (decodedEntry, error) {
 		command, err := decodeCommand(reader.Bytes(), known)
 		if err != nil {
 			return decodedEntry{}, fmt.Errorf("%w: command %d: %w",
-				ErrEntry, len(decoded.commands), err)
+				errEntry, len(decoded.commands), err)
 		}
 		decoded.commands = append(decoded.commands, command)
 	}
 	if reader.Err != nil {
-		return decodedEntry{}, fmt.Errorf("%w: %w", ErrEntry, reader.Err)
+		return decodedEntry{}, fmt.Errorf("%w: %w", errEntry, reader.Err)
 	}
 	return decoded, nil
 }

@@ -130,13 +130,13 @@ func TestEntryRefusesDamage(t *testing.T) {
 	t.Parallel()
 	for name, whole := range exampleEntries(exampleCommands()) {
 		for i := range whole {
-			if _, err := decodeEntry(whole[:i], version.NewestRules); !errors.Is(err, ErrEntry) {
+			if _, err := decodeEntry(whole[:i], version.NewestRules); !errors.Is(err, errEntry) {
 				t.Fatalf("decodeEntry(%s, truncated to %d bytes) = %v, want ErrEntry", name, i, err)
 			}
 			for bit := range 8 {
 				damaged := append([]byte(nil), whole...)
 				damaged[i] ^= 1 << bit
-				if _, err := decodeEntry(damaged, version.NewestRules); !errors.Is(err, ErrEntry) {
+				if _, err := decodeEntry(damaged, version.NewestRules); !errors.Is(err, errEntry) {
 					t.Fatalf("decodeEntry(%s, bit %d of byte %d flipped) = %v, want ErrEntry",
 						name, bit, i, err)
 				}
@@ -207,7 +207,7 @@ func TestEntryRefusesUnknownFields(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			if _, err := decodeEntry(
 				withChecksum(tt.body), version.NewestRules,
-			); !errors.Is(err, ErrEntry) {
+			); !errors.Is(err, errEntry) {
 				t.Errorf("decodeEntry() = %v, want ErrEntry", err)
 			}
 		})
@@ -270,7 +270,7 @@ func TestNewerEntriesNameTheVersionToInstall(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := decodeEntry(tt.entry, version.NewestRules)
-			if !errors.Is(err, ErrEntry) || !errors.Is(err, ErrFormat) ||
+			if !errors.Is(err, errEntry) || !errors.Is(err, ErrFormat) ||
 				!strings.Contains(err.Error(), "install v9.8.7") {
 				t.Errorf("decodeEntry() = %v, want ErrEntry and ErrFormat mentioning \"install "+
 					"v9.8.7\"", err)

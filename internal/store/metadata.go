@@ -43,7 +43,7 @@ type formerBound struct {
 // releases can't read it: see Command.Needs.
 const loweredFormat = valueFormat + 1
 
-// decodeMeta decodes the result of meta.encode, or returns ErrLedger. It returns the zero meta for
+// decodeMeta decodes the result of meta.encode, or returns errLedger. It returns the zero meta for
 // a nil value, because a new ledger has no metadata. An empty value is damaged.
 func decodeMeta(value []byte) (meta, error) {
 	if value == nil {
@@ -297,10 +297,10 @@ func applyMember(txn *entryTxn, c *MemberCommand) Result {
 	// The map is copied before a change, because readers use it without a lock.
 	switch {
 	case !isValidMemberID(c.ID):
-		return Result{Err: ErrMemberID}
+		return Result{Err: errMemberID}
 	case staysLearner && !isListed:
 		if len(txn.learners) >= maxLearners {
-			return Result{Err: ErrTooManyMembers}
+			return Result{Err: errTooManyMembers}
 		}
 		txn.learners = maps.Clone(txn.learners)
 		txn.learners[c.ID] = struct{}{}
@@ -321,7 +321,7 @@ func readLearners(from pebble.Reader) (learners, error) {
 	err := scanPrefix(from, []byte{prefixLearner}, func(key, _ []byte) error {
 		id := string(key[1:])
 		if !isValidMemberID(id) {
-			return fmt.Errorf("%w: invalid member id %q", ErrLedger, id)
+			return fmt.Errorf("%w: invalid member id %q", errLedger, id)
 		}
 		found[id] = struct{}{}
 		return nil

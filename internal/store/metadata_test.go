@@ -144,10 +144,10 @@ func TestLearnersAreBounded(t *testing.T) {
 		wish Command
 		want error
 	}{
-		{"one more", member("x", true), ErrTooManyMembers},
+		{"one more", member("x", true), errTooManyMembers},
 		{"existing member", member("7", true), nil},
-		{"no id", member("", true), ErrMemberID},
-		{"a long id", member(strings.Repeat("x", maxMemberID+1), true), ErrMemberID},
+		{"no id", member("", true), errMemberID},
+		{"a long id", member(strings.Repeat("x", maxMemberID+1), true), errMemberID},
 		{"removal", member("7", false), nil},
 		{"addition after a removal", member("x", true), nil},
 	} {

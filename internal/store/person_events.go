@@ -25,7 +25,7 @@ func (s *Store) PersonEvents(
 	}
 	defer txn.endPreview()
 	if t.Epoch != head.Revision.Epoch {
-		return backend.PersonEvents{}, ErrRestored
+		return backend.PersonEvents{}, errRestored
 	}
 
 	own := txn.shownEvents(key, head.DueBy)

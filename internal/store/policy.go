@@ -210,7 +210,7 @@ func readPolicy(from pebble.Reader, ref policyRef, epoch uint64) (backend.Policy
 	return decodePolicy(ref, value, epoch)
 }
 
-// decodePolicy decodes a value written by appendPolicy, or returns ErrLedger. The value stores only
+// decodePolicy decodes a value written by appendPolicy, or returns errLedger. The value stores only
 // the log index, so the caller supplies the revision's epoch.
 func decodePolicy(ref policyRef, value []byte, epoch uint64) (backend.PolicyVersion, error) {
 	reader, rulesVersion := readPolicyRules(value)
@@ -225,7 +225,7 @@ func decodePolicy(ref policyRef, value []byte, epoch uint64) (backend.PolicyVers
 	stored.Revision = consent.Revision{Epoch: epoch, Index: reader.Uvarint()}
 	if reader.Err != nil {
 		return stored, fmt.Errorf("%w: decoding policy version %d of tenant %d: %w",
-			ErrLedger, ref.version, ref.tenant, reader.Err)
+			errLedger, ref.version, ref.tenant, reader.Err)
 	}
 
 	stored.Document = reader.Rest
@@ -271,7 +271,7 @@ func bindPolicy(
 	if stored.Rules > known.Newest {
 		return nil, fmt.Errorf(
 			"%w: %w (the policy of tenant %q needs rules version %d, but the maximum is %d)",
-			ErrLedger, ErrFormat, tenant.Name, stored.Rules, known.Newest)
+			errLedger, ErrFormat, tenant.Name, stored.Rules, known.Newest)
 	}
 
 	// The document was valid when it was stored, so a parse error indicates an incompatible
@@ -279,7 +279,7 @@ func bindPolicy(
 	pol, err := known.ParsePolicy(stored.Document, stored.Rules)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w: loading policy of tenant %q: %w",
-			ErrLedger, ErrFormat, tenant.Name, err)
+			errLedger, ErrFormat, tenant.Name, err)
 	}
 
 	// Records may refer to channels and permissions that only older policy versions declare. Those
@@ -299,13 +299,13 @@ func bindPolicy(
 
 	bound, names, err := pol.Bind(stored.Version, tenant.Names)
 	if err != nil {
-		return nil, fmt.Errorf("%w: loading policy of tenant %q: %w", ErrLedger, tenant.Name, err)
+		return nil, fmt.Errorf("%w: loading policy of tenant %q: %w", errLedger, tenant.Name, err)
 	}
 
 	// The policy's names were interned when it was stored, so binding must not add any.
 	if names.Len() != tenant.Names.Len() {
 		return nil, fmt.Errorf("%w: loading policy of tenant %q: %w",
-			ErrLedger, tenant.Name, errNamesWithoutNumbers)
+			errLedger, tenant.Name, errNamesWithoutNumbers)
 	}
 	return bound, nil
 }
@@ -323,7 +323,7 @@ func policyVersions(
 
 	iter, err := from.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrLedger, WithCorruptFile(err))
+		return nil, fmt.Errorf("%w: %w", errLedger, WithCorruptFile(err))
 	}
 
 	for ok := iter.Last(); ok && len(versions) < limit; ok = iter.Prev() {

@@ -223,7 +223,7 @@ func TestDamagedPoliciesAreRefused(t *testing.T) {
 				t.Fatal(err)
 			}
 			closeStore(t, s)
-			if _, err := Open(o); !errors.Is(err, ErrLedger) || !errors.Is(err, tt.want) {
+			if _, err := Open(o); !errors.Is(err, errLedger) || !errors.Is(err, tt.want) {
 				t.Errorf("Open = %v, want ErrLedger and %v", err, tt.want)
 			}
 		})

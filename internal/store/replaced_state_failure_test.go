@@ -31,8 +31,8 @@ func TestCloseAfterFailedFreeze(t *testing.T) {
 	s.applying.Lock()
 	err := s.freeze(st)
 	s.applying.Unlock()
-	if !errors.Is(err, ErrLedger) {
-		t.Fatalf("freeze = %v, want %v", err, ErrLedger)
+	if !errors.Is(err, errLedger) {
+		t.Fatalf("freeze = %v, want %v", err, errLedger)
 	}
 
 	if err := s.Close(); err != nil {

@@ -56,7 +56,7 @@ func TestBlockingEventsDuringRestore(t *testing.T) {
 			results := f.apply(no, yes, both)
 			for i, r := range results {
 				isAccepted := i == 0
-				if isAccepted != (r.Err == nil) || !isAccepted && !errors.Is(r.Err, ErrRestoring) {
+				if isAccepted != (r.Err == nil) || !isAccepted && !errors.Is(r.Err, errRestoring) {
 					t.Errorf("write %d during the restore = %v, want nil for write 0 and "+
 						"ErrRestoring otherwise", i, r.Err)
 				}

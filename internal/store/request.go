@@ -145,7 +145,7 @@ func appendOutcome(dst []byte, o *outcome) []byte {
 	return dst
 }
 
-// decodeOutcome decodes the result of appendOutcome, or returns ErrLedger.
+// decodeOutcome decodes the result of appendOutcome, or returns errLedger.
 func decodeOutcome(key, value []byte) (outcome, error) {
 	reader := readValue(value)
 	var decoded outcome

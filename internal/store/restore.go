@@ -266,7 +266,7 @@ func (r *reindexer) writeEvent(out *ledgerWriter, key, value []byte) error {
 	r.key = eventKey(r.key[:0], decodeKey(key[1:]), eventPosition{stored.at, r.index, r.ordinal})
 	r.ordinal++
 	if hasOverflowed := r.ordinal == 0; hasOverflowed {
-		return snapshotError(fmt.Errorf("%w: too many events for one id (2^32)", ErrLedger))
+		return snapshotError(fmt.Errorf("%w: too many events for one id (2^32)", errLedger))
 	}
 
 	if stored.retainedUntil != 0 {

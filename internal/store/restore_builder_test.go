@@ -262,7 +262,7 @@ func TestRestoreIntoManyOptOuts(t *testing.T) {
 	}{
 		{"only opt-outs", version.EighthRules, eventAt(event.Withdrawn, 0), nil, nil},
 		{"a consent", version.EighthRules, granted(0, "games"), nil, ErrNotEmpty},
-		{"older rules", version.SeventhRules, granted(0, "games"), ErrNotEmpty, ErrRestoreEnded},
+		{"older rules", version.SeventhRules, granted(0, "games"), ErrNotEmpty, errRestoreEnded},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))

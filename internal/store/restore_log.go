@@ -173,7 +173,7 @@ func (r *pendingRestore) hasExpired(now consent.Time) bool {
 	return idle > restoreTimeout
 }
 
-// refusal returns ErrRestoring if a command isn't allowed during the restore. r is nil if no
+// refusal returns errRestoring if a command isn't allowed during the restore. r is nil if no
 // restore is pending, and write is nil if the command isn't a write.
 func (r *pendingRestore) refusal(write *WriteCommand) error {
 	switch {
@@ -182,7 +182,7 @@ func (r *pendingRestore) refusal(write *WriteCommand) error {
 	case write == nil || !write.OnlyDenies():
 		// Opt-outs can't wait for the restore, and are reapplied to the restored state. Any other
 		// change would be lost with the replaced state.
-		return ErrRestoring
+		return errRestoring
 	default:
 		return nil
 	}
@@ -260,10 +260,10 @@ func (r *restorer) restoreFor(command *RestoreCommand) (*pendingRestore, error) 
 	switch {
 	case r.txn.meta.hasEnded(command.Epoch), pending == nil && !isFirstPiece:
 		// Epochs are never reused, and only the first piece can begin a restore.
-		return nil, ErrRestoreEnded
+		return nil, errRestoreEnded
 	case pending != nil && pending.epoch != command.Epoch:
 		// Only one restore runs at a time.
-		return nil, ErrRestoring
+		return nil, errRestoring
 	case pending != nil:
 		return pending, nil
 	}
@@ -325,7 +325,7 @@ func (r *pendingRestore) addPiece(c *RestoreCommand) error {
 	case c.Offset > r.nextOffset || end > r.nextOffset:
 		// The piece is out of order, or arrived after the stream was complete.
 		return fmt.Errorf("%w: received a chunk for offset %d, expected offset %d",
-			ErrRestoreEnded, c.Offset, r.nextOffset)
+			errRestoreEnded, c.Offset, r.nextOffset)
 	default:
 		// The piece is a retry, or it is empty and only keeps the restore alive.
 		return nil
@@ -375,7 +375,7 @@ func (s *Store) awaitRestoredState(entry *decodedEntry) {
 // method to activate.
 func (r *restorer) finish(restore *pendingRestore) error {
 	if !restore.complete {
-		return fmt.Errorf("%w: the upload is incomplete", ErrRestoreEnded)
+		return fmt.Errorf("%w: the upload is incomplete", errRestoreEnded)
 	}
 
 	// A failed snapshot install (Store.Restore) discarded the built state. The other replicas will

@@ -117,11 +117,11 @@ func TestRestoreThroughTheLog(t *testing.T) {
 		}
 	}
 	check("after the restore", f.store)
-	if _, err := f.store.RecordOf(another, nthKey(1), &buf); !errors.Is(err, ErrRestored) {
-		t.Errorf("RecordOf(stale tenant) = %v, want %v", err, ErrRestored)
+	if _, err := f.store.RecordOf(another, nthKey(1), &buf); !errors.Is(err, errRestored) {
+		t.Errorf("RecordOf(stale tenant) = %v, want %v", err, errRestored)
 	}
-	if err := f.store.EachRecord(another, nil); !errors.Is(err, ErrRestored) {
-		t.Errorf("EachRecord(stale tenant) = %v, want %v", err, ErrRestored)
+	if err := f.store.EachRecord(another, nil); !errors.Is(err, errRestored) {
+		t.Errorf("EachRecord(stale tenant) = %v, want %v", err, errRestored)
 	}
 	if _, err := f.store.RecordOf(f.store.Head().Tenants[testTenant], nthKey(1), &buf); err != nil {
 		t.Errorf("RecordOf(restored tenant) = %v, want nil", err)
@@ -216,16 +216,16 @@ func TestRestoreStepsThatAreRefused(t *testing.T) {
 		{"without replace", []RestoreCommand{{Piece: stream[:100]}}, ErrNotEmpty},
 		{
 			"without a beginning", []RestoreCommand{{Offset: 100, Piece: stream[100:]}},
-			ErrRestoreEnded,
+			errRestoreEnded,
 		},
-		{"finish without a beginning", []RestoreCommand{{Step: RestoreFinish}}, ErrRestoreEnded},
-		{"a gap", []RestoreCommand{part, {Offset: 101, Piece: stream[101:]}}, ErrRestoreEnded},
-		{"an overlap", []RestoreCommand{part, {Offset: 99, Piece: stream[99:]}}, ErrRestoreEnded},
+		{"finish without a beginning", []RestoreCommand{{Step: RestoreFinish}}, errRestoreEnded},
+		{"a gap", []RestoreCommand{part, {Offset: 101, Piece: stream[101:]}}, errRestoreEnded},
+		{"an overlap", []RestoreCommand{part, {Offset: 99, Piece: stream[99:]}}, errRestoreEnded},
 		{
 			"a concurrent restore",
-			[]RestoreCommand{part, {Epoch: 8, Piece: stream[:5], Replace: true}}, ErrRestoring,
+			[]RestoreCommand{part, {Epoch: 8, Piece: stream[:5], Replace: true}}, errRestoring,
 		},
-		{"finish before the end", []RestoreCommand{part, {Step: RestoreFinish}}, ErrRestoreEnded},
+		{"finish before the end", []RestoreCommand{part, {Step: RestoreFinish}}, errRestoreEnded},
 		{
 			"another checksum", []RestoreCommand{part, {Step: RestoreVerify, Offset: 100}},
 			ErrSnapshot,
@@ -233,7 +233,7 @@ func TestRestoreStepsThatAreRefused(t *testing.T) {
 		{
 			"after another checksum",
 			[]RestoreCommand{part, {Step: RestoreVerify, Offset: 100}, {Step: RestoreFinish}},
-			ErrRestoreEnded,
+			errRestoreEnded,
 		},
 		{"a piece again", []RestoreCommand{part, part}, nil},
 		{
@@ -244,15 +244,15 @@ func TestRestoreStepsThatAreRefused(t *testing.T) {
 		{"aborted", []RestoreCommand{part, {Step: RestoreAbort}}, nil},
 		{
 			"its first piece again after it was aborted",
-			[]RestoreCommand{part, {Step: RestoreAbort}, part}, ErrRestoreEnded,
+			[]RestoreCommand{part, {Step: RestoreAbort}, part}, errRestoreEnded,
 		},
 		{
 			"its first piece after it was aborted", []RestoreCommand{{Step: RestoreAbort}, part},
-			ErrRestoreEnded,
+			errRestoreEnded,
 		},
 		{
 			"its first piece after another checksum",
-			[]RestoreCommand{part, {Step: RestoreVerify, Offset: 100}, part}, ErrRestoreEnded,
+			[]RestoreCommand{part, {Step: RestoreVerify, Offset: 100}, part}, errRestoreEnded,
 		},
 		{
 			"another after it was aborted",
@@ -267,7 +267,7 @@ func TestRestoreStepsThatAreRefused(t *testing.T) {
 		{
 			"after it was aborted",
 			[]RestoreCommand{part, {Step: RestoreAbort}, {Offset: 100, Piece: stream[100:]}},
-			ErrRestoreEnded,
+			errRestoreEnded,
 		},
 	}
 	for _, tt := range tests {
@@ -321,9 +321,9 @@ func TestOnlyBlockingEventsDuringRestore(t *testing.T) {
 	write := f.command(nthKey(9), granted(0, "newsletter/email"))
 	piece := Command{Restore: &RestoreCommand{Epoch: restoredEpoch, Replace: true, Piece: stream}}
 	results := f.apply(write, piece, Command{Member: &MemberCommand{ID: "x", StaysLearner: true}})
-	if !errors.Is(results[0].Err, ErrRestoring) ||
+	if !errors.Is(results[0].Err, errRestoring) ||
 		!errors.Is(results[0].Err, consent.ErrNotWritten) || results[1].Err != nil ||
-		!errors.Is(results[2].Err, ErrRestoring) {
+		!errors.Is(results[2].Err, errRestoring) {
 		t.Errorf("apply(write, first piece, member) = %+v, want ErrRestoring, nil, ErrRestoring",
 			results)
 	}
@@ -343,7 +343,7 @@ func TestOnlyBlockingEventsDuringRestore(t *testing.T) {
 }
 
 // TestRetryDuringRestore checks that retrying an applied request returns its original result.
-// ErrRestoring would wrongly imply that the request was never applied.
+// errRestoring would wrongly imply that the request was never applied.
 func TestRetryDuringRestore(t *testing.T) {
 	t.Parallel()
 	f := restoreTarget(t, Options{})
@@ -365,7 +365,7 @@ func TestRetryDuringRestore(t *testing.T) {
 	if diff := cmp.Diff(wanted, got[:2]); diff != "" {
 		t.Errorf("retry results mismatch (-want +got):\n%s", diff)
 	}
-	for i, want := range []error{consent.ErrRequestReused, ErrRestoring, ErrRestoring} {
+	for i, want := range []error{consent.ErrRequestReused, errRestoring, errRestoring} {
 		if !errors.Is(got[2+i].Err, want) {
 			t.Errorf("command %d error = %v, want %v", 2+i, got[2+i].Err, want)
 		}
@@ -386,9 +386,9 @@ func TestLateFirstPiece(t *testing.T) {
 	f.write(nthKey(2), granted(0, "newsletter/email"))
 	closeStore(t, f.store)
 	f.store = openStore(t, o)
-	if err := f.restoreStep(part); !errors.Is(err, ErrRestoreEnded) || f.store.Restoring() {
+	if err := f.restoreStep(part); !errors.Is(err, errRestoreEnded) || f.store.Restoring() {
 		t.Errorf("restoreStep(expired piece) = %v, Restoring() = %t, want %v, false",
-			err, f.store.Restoring(), ErrRestoreEnded)
+			err, f.store.Restoring(), errRestoreEnded)
 	}
 }
 
@@ -429,10 +429,10 @@ func TestEndedEpochsAreRejected(t *testing.T) {
 		over = append(over, 200+epoch)
 	}
 	for _, epoch := range over {
-		if err := f.restoreStep(first(epoch)); !errors.Is(err, ErrRestoreEnded) ||
+		if err := f.restoreStep(first(epoch)); !errors.Is(err, errRestoreEnded) ||
 			f.store.Restoring() {
 			t.Errorf("restoreStep(ended epoch %d) = %v, Restoring() = %t, want %v, false",
-				epoch, err, f.store.Restoring(), ErrRestoreEnded)
+				epoch, err, f.store.Restoring(), errRestoreEnded)
 		}
 	}
 }

@@ -26,7 +26,7 @@ type RestoreReport struct {
 	// the number of these subjects that ever opted out. A subject that only the backup knows is
 	// counted if its tenant had a policy, and so answered checks.
 	Allowed, Refused uint64
-	// Subjects lists the first MaxAllowedSubjects subjects counted in Allowed.
+	// Subjects lists the first maxAllowedSubjects subjects counted in Allowed.
 	Subjects []AllowedSubject
 	// WithoutRecord lists the permissions that a restored policy newly allows for every subject
 	// without a record. Their keys are zero.
@@ -39,8 +39,8 @@ type AllowedSubject struct {
 	Key                Key
 }
 
-// MaxAllowedSubjects limits the subjects that a RestoreReport lists.
-const MaxAllowedSubjects = 20
+// maxAllowedSubjects limits the subjects that a RestoreReport lists.
+const maxAllowedSubjects = 20
 
 // ReportRestore waits until this replica has built the state for the restore with the given epoch,
 // so that its last step won't block. The report is empty if that restore isn't pending.
@@ -111,7 +111,7 @@ func (s *Store) reportAllowed(
 			return
 		}
 		permission := tenant.compared.Add(before, after, rules.Question{}, now)
-		if permission != "" && len(report.Subjects) < MaxAllowedSubjects {
+		if permission != "" && len(report.Subjects) < maxAllowedSubjects {
 			report.Subjects = append(report.Subjects, AllowedSubject{tenant.name, permission, key})
 		}
 	}

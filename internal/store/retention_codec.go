@@ -36,7 +36,7 @@ func encodeRetention(t *retention.Tenant) []byte {
 	return value
 }
 
-// decodeRetention decodes the result of encodeRetention, or returns ErrLedger.
+// decodeRetention decodes the result of encodeRetention, or returns errLedger.
 func decodeRetention(key, value []byte) (retention.Tenant, error) {
 	in := readValue(value)
 	t := retention.Tenant{

@@ -39,7 +39,7 @@ func TestRetentionStateRoundTrip(t *testing.T) {
 		if got, err := decodeRetention(nil, value); err != nil || !got.Equal(want) {
 			t.Fatalf("decodeRetention() = %+v, %v, want %+v", got, err, want)
 		}
-		if _, err := decodeRetention(nil, value[:len(value)-1]); !errors.Is(err, ErrLedger) {
+		if _, err := decodeRetention(nil, value[:len(value)-1]); !errors.Is(err, errLedger) {
 			t.Fatalf("decodeRetention(truncated value) = %v, want ErrLedger", err)
 		}
 	})
@@ -56,7 +56,7 @@ func FuzzDecodeRetention(f *testing.F) {
 	f.Fuzz(func(t *testing.T, value []byte) {
 		first, err := decodeRetention(nil, value)
 		if err != nil {
-			if !errors.Is(err, ErrLedger) {
+			if !errors.Is(err, errLedger) {
 				t.Fatalf("decodeRetention() = %v, want ErrLedger", err)
 			}
 			return

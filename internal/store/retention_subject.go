@@ -69,7 +69,7 @@ func newDeletionReader(from pebble.Reader) (*deletionReader, error) {
 			UpperBound: []byte{prefix + 1},
 		})
 		if err != nil {
-			return nil, errors.Join(fmt.Errorf("%w: %w", ErrLedger, err), r.close())
+			return nil, errors.Join(fmt.Errorf("%w: %w", errLedger, err), r.close())
 		}
 	}
 	return r, nil

@@ -473,7 +473,7 @@ func TestRestoreKeepsWhatRetentionDeleted(t *testing.T) {
 
 	late := f.step(retention.BeginPurge)
 	f.beginRestore(backup, true)
-	if _, err := f.store.DeleteExpired(t.Context(), f.commit); !errors.Is(err, ErrRestoring) {
+	if _, err := f.store.DeleteExpired(t.Context(), f.commit); !errors.Is(err, errRestoring) {
 		t.Errorf("DeleteExpired() during a restore = %v, want ErrRestoring", err)
 	}
 	f.finishRestore()

@@ -18,7 +18,7 @@ func (s *Store) SampleRecords(
 ) (fraction float64, err error) {
 	st := s.state.Load()
 	if st.head.Load().Revision.Epoch != tenant.Epoch {
-		return 0, ErrRestored
+		return 0, errRestored
 	}
 
 	fraction = 1

@@ -158,7 +158,7 @@ func (st *state) publishInitial(head *backend.Head) {
 func (st *state) tenants() map[string]*policy.Tenant { return st.head.Load().Tenants }
 
 // Open opens the ledger, or creates a new one, and loads the records into memory. It returns
-// ErrLedger if the ledger is damaged.
+// errLedger if the ledger is damaged.
 func Open(options Options) (*Store, error) { return OpenContext(context.Background(), options) }
 
 // OpenContext is like Open, but ctx can cancel the loading. It has no effect on the open store.
@@ -249,14 +249,14 @@ func (s *Store) Record(key Key, buf *Buffer) rules.Record {
 }
 
 // RecordOf is like Record, for a caller that interprets the record with a tenant from an earlier
-// Head. It returns ErrRestored if a restore has replaced that tenant's state since. Epoch and
+// Head. It returns errRestored if a restore has replaced that tenant's state since. Epoch and
 // record are read from the same state, so a concurrent restore is harmless. It returns
 // consent.ErrNotReady if the record can't be read from disk.
 func (s *Store) RecordOf(tenant *policy.Tenant, key Key, buf *Buffer) (rules.Record, error) {
 	for {
 		st := s.state.Load()
 		if st.head.Load().Revision.Epoch != tenant.Epoch {
-			return nil, ErrRestored
+			return nil, errRestored
 		}
 
 		if record := st.memory.Get(key, buf); record != nil {
@@ -280,7 +280,7 @@ func (s *Store) RecordsOf(tenant *policy.Tenant, keys []Key, into *rules.Block) 
 	for {
 		st := s.state.Load()
 		if st.head.Load().Revision.Epoch != tenant.Epoch {
-			return ErrRestored
+			return errRestored
 		}
 
 		st.memory.GetBatch(keys, into)
@@ -291,13 +291,13 @@ func (s *Store) RecordsOf(tenant *policy.Tenant, keys []Key, into *rules.Block) 
 }
 
 // EachRecord calls f for every record of a tenant until f returns an error, and returns that error.
-// It returns ErrRestored if a restore has replaced the tenant's state, and consent.ErrNotReady if a
+// It returns errRestored if a restore has replaced the tenant's state, and consent.ErrNotReady if a
 // snapshot replaces it during the call. The record is valid only during the call. A concurrently
 // changed record is passed in either version, and a new subject may be missed.
 func (s *Store) EachRecord(tenant *policy.Tenant, f func(rules.Record) error) (err error) {
 	st := s.state.Load()
 	if st.head.Load().Revision.Epoch != tenant.Epoch {
-		return ErrRestored
+		return errRestored
 	}
 
 	loop := s.options.Pacer.Loop()
@@ -365,14 +365,14 @@ func (s *Store) withTenant(name string, f func(*state, *policy.Tenant) error) er
 	})
 }
 
-// withSnapshot is like withState, but provides a ledger snapshot. It returns ErrRestored if a
+// withSnapshot is like withState, but provides a ledger snapshot. It returns errRestored if a
 // restore has replaced the tenant's state.
 func (s *Store) withSnapshot(
 	tenant *policy.Tenant, f func(st *state, pinned *pebble.Snapshot) error,
 ) error {
 	return s.withState(func(st *state) error {
 		if st.head.Load().Revision.Epoch != tenant.Epoch {
-			return ErrRestored
+			return errRestored
 		}
 
 		pinned := st.ledger.db.NewSnapshot()

@@ -25,7 +25,7 @@ func newSubjectReader(from pebble.Reader) (*subjectReader, error) {
 	options.UseL6Filters = false
 	eventIter, err := from.NewIter(&options)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrLedger, err)
+		return nil, fmt.Errorf("%w: %w", errLedger, err)
 	}
 	return &subjectReader{eventIter: eventIter}, nil
 }

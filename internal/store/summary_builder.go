@@ -57,12 +57,12 @@ func (z summarizer) loadOrSummarize(ev *event.Event, foldCtx rules.FoldContext) 
 	}
 
 	// If the history is too long for a dry run's budget but is queued for BuildSummaries, report
-	// ErrSummaryPending instead: a retry may succeed once the summary exists.
+	// errSummaryPending instead: a retry may succeed once the summary exists.
 	cache := &txn.state.histories
 	defer func() {
 		isTooLong := errors.Is(txn.err, consent.ErrLongHistory)
 		if isTooLong && slices.Contains(cache.pendingSummaries(), key) {
-			txn.err = ErrSummaryPending
+			txn.err = errSummaryPending
 		}
 	}()
 

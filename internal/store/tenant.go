@@ -119,7 +119,7 @@ func readTenants(
 	tenants := map[string]*policy.Tenant{}
 	err := scanPrefix(from, []byte{prefixTenant}, func(key, value []byte) (err error) {
 		if len(key) != 1+4 {
-			return fmt.Errorf("%w: invalid tenant key %x", ErrLedger, key)
+			return fmt.Errorf("%w: invalid tenant key %x", errLedger, key)
 		}
 		tenant := &policy.Tenant{
 			Name:   string(value),
@@ -145,18 +145,18 @@ func readNames(from pebble.Reader, tenant *policy.Tenant) error {
 
 	return scanPrefix(from, prefix, func(key, value []byte) error {
 		if len(key) != len(prefix)+numberBytes || len(value) < 1 {
-			return fmt.Errorf("%w: invalid name entry %x", ErrLedger, key)
+			return fmt.Errorf("%w: invalid name entry %x", errLedger, key)
 		}
 		kind, text := event.NameKind(value[0]), string(value[1:])
 		names, err := tenant.Names.Add(kind, text)
 		if err != nil {
-			return fmt.Errorf("%w: invalid name entry %x: %w", ErrLedger, key, err)
+			return fmt.Errorf("%w: invalid name entry %x: %w", errLedger, key, err)
 		}
 		tenant.Names = names
 
 		stored := event.NameID(binary.BigEndian.Uint16(key[len(prefix):]))
 		if id := names.ID(kind, text); id != stored {
-			return fmt.Errorf("%w: name entry %x has unexpected id %d", ErrLedger, key, id)
+			return fmt.Errorf("%w: name entry %x has unexpected id %d", errLedger, key, id)
 		}
 		return nil
 	})

@@ -59,8 +59,8 @@ type Entry struct {
 // the caller's lines are re-encoded. The result is parsed again, and the edit fails if any other
 // caller has changed.
 
-// ErrLayout is returned when a callers file is valid but can't be edited automatically.
-var ErrLayout = errors.New("unsupported YAML layout in the callers file: edit it by " +
+// errLayout is returned when a callers file is valid but can't be edited automatically.
+var errLayout = errors.New("unsupported YAML layout in the callers file: edit it by " +
 	"hand, with each caller on its own lines")
 
 // Add appends a caller to a callers file, and returns the new contents. text may be empty.
@@ -189,12 +189,12 @@ func editTokens(
 func parseOwnLines(lines []string) (named, entry *yaml.Node, err error) {
 	var document yaml.Node
 	if err := yaml.Unmarshal([]byte(strings.Join(lines, "\n")), &document); err != nil {
-		return nil, nil, ErrLayout
+		return nil, nil, errLayout
 	}
 
 	named = document.Content[0]
 	if named.Kind != yaml.MappingNode || named.Content[1].Kind != yaml.MappingNode {
-		return nil, nil, ErrLayout
+		return nil, nil, errLayout
 	}
 	return named, named.Content[1], nil
 }
@@ -248,7 +248,7 @@ func openText(text []byte, now time.Time) (*fileText, error) {
 
 	f := &fileText{Text: yamldoc.Split(string(text)), now: now}
 	if f.HasOtherBreaks() {
-		return nil, ErrLayout
+		return nil, errLayout
 	}
 
 	// Parse rejects an empty file, but adding the first caller to one must work.
@@ -296,7 +296,7 @@ func openCaller(text []byte, name string, now time.Time) (*fileText, int, error)
 	// f.keys is empty for a flow-style mapping, which can't be edited line by line.
 	index := slices.IndexFunc(f.keys, func(key *yaml.Node) bool { return key.Value == name })
 	if index < 0 {
-		return nil, 0, ErrLayout
+		return nil, 0, errLayout
 	}
 	return f, index, nil
 }
@@ -321,13 +321,13 @@ func (f *fileText) splice(from, to int, replacement *yaml.Node) {
 	f.Replace(from, to, encode(replacement, f.keys[0].Column-1))
 }
 
-// finish returns the edited file. It returns ErrLayout unless the named caller equals want and all
+// finish returns the edited file. It returns errLayout unless the named caller equals want and all
 // other callers are unchanged. want is nil for a removed caller.
 func (f *fileText) finish(name string, want *Caller) ([]byte, error) {
 	text := f.Bytes()
 	list, err := Parse(text, f.now)
 	if err != nil {
-		return nil, ErrLayout
+		return nil, errLayout
 	}
 
 	expected := slices.DeleteFunc(f.list.All(), func(c *Caller) bool { return c.Name == name })
@@ -335,7 +335,7 @@ func (f *fileText) finish(name string, want *Caller) ([]byte, error) {
 		expected = append(expected, want)
 	}
 	if !reflect.DeepEqual(newList(expected, f.now).callers, list.callers) {
-		return nil, ErrLayout
+		return nil, errLayout
 	}
 	return text, nil
 }

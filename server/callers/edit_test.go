@@ -177,7 +177,7 @@ func TestRotation(t *testing.T) {
 }
 
 // TestEditOtherLayouts checks that files with other YAML layouts are either edited correctly or
-// rejected with ErrLayout.
+// rejected with errLayout.
 func TestEditOtherLayouts(t *testing.T) {
 	entry := func(roles string) string { return "{roles: " + roles + ", certificate: a.example}" }
 	add := func(text string) ([]byte, error) {
@@ -218,7 +218,7 @@ func TestEditOtherLayouts(t *testing.T) {
 			return Remove([]byte("callers: {a: "+entry("check")+"}"), "a", testNow)
 		},
 	} {
-		if text, err := edit(); !errors.Is(err, ErrLayout) {
+		if text, err := edit(); !errors.Is(err, errLayout) {
 			t.Errorf("%s: edit error = %v, want ErrLayout; output:\n%s", name, err, text)
 		}
 	}

@@ -39,7 +39,7 @@ func TestParse(t *testing.T) {
 				t.Errorf("parsed callers mismatch (-want +got):\n%s", diff)
 			}
 			dpo := list.ByToken(appToken)
-			if dpo != list.ByName("dpo") || dpo.Tokens() != 1 || list.HasExpired(dpo) ||
+			if dpo != list.ByName("dpo") || dpo.tokenCount() != 1 || list.HasExpired(dpo) ||
 				!dpo.Expires.Equal(time.Date(2027, 6, 30, 0, 0, 0, 0, time.UTC)) {
 				t.Errorf("ByToken(appToken) = %+v, want caller dpo with one token, expiring on "+
 					"2027-06-30", dpo)

@@ -31,9 +31,9 @@ var (
 	ErrNotLoopback = errors.New("other machines can reach this address, so it requires " +
 		"authentication and TLS: listen on 127.0.0.1, [::1] or a unix socket, or allow it " +
 		"explicitly")
-	// ErrSocketInUse is returned by Listen if the socket already has a listener, or if the path
+	// errSocketInUse is returned by Listen if the socket already has a listener, or if the path
 	// exists and isn't a socket.
-	ErrSocketInUse = errors.New("the unix socket is in use: stop the process that listens there, " +
+	errSocketInUse = errors.New("the unix socket is in use: stop the process that listens there, " +
 		"or choose another path")
 )
 
@@ -171,7 +171,7 @@ func removeStale(ctx context.Context, path string) error {
 	case err != nil:
 		return err
 	case info.Mode()&fs.ModeSocket == 0:
-		return fmt.Errorf("%s is a file, not a socket: %w", path, ErrSocketInUse)
+		return fmt.Errorf("%s is a file, not a socket: %w", path, errSocketInUse)
 	}
 
 	// Only a refused connection proves that nobody listens.
@@ -179,10 +179,10 @@ func removeStale(ctx context.Context, path string) error {
 	conn, err := dialer.DialContext(ctx, "unix", path)
 	switch {
 	case err == nil:
-		return errors.Join(fmt.Errorf("%s: %w", path, ErrSocketInUse), conn.Close())
+		return errors.Join(fmt.Errorf("%s: %w", path, errSocketInUse), conn.Close())
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return os.Remove(path)
 	default:
-		return fmt.Errorf("%s: %w: %w", path, ErrSocketInUse, err)
+		return fmt.Errorf("%s: %w: %w", path, errSocketInUse, err)
 	}
 }

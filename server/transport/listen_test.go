@@ -26,7 +26,7 @@ func TestListen(t *testing.T) {
 		{"127.0.0.1:0", nil}, {"localhost:0", nil}, {"[::1]:0", nil},
 		{":0", ErrNotLoopback}, {"0.0.0.0:0", ErrNotLoopback}, {"[::]:0", ErrNotLoopback},
 		{"192.0.2.1:0", ErrNotLoopback},
-		{"unix://" + live, ErrSocketInUse}, {"unix://" + plain, ErrSocketInUse},
+		{"unix://" + live, errSocketInUse}, {"unix://" + plain, errSocketInUse},
 	}
 	for _, tt := range tests {
 		l, err := Listen(t.Context(), tt.address, ListenOptions{})

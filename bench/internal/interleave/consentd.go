@@ -32,7 +32,7 @@ type Consentd struct {
 // benchmark must run two directories below the repository root.
 func StartConsentd(b *testing.B, p *People) Consentd {
 	b.Helper()
-	dir := ShortDir(b)
+	dir := shortDir(b)
 	c := Consentd{
 		People:  p,
 		Socket:  "unix://" + filepath.Join(dir, "s"),
@@ -80,7 +80,7 @@ func (c Consentd) writeConsents(b *testing.B) {
 
 	const peoplePerRequest = 500
 	at := time.Now().Add(-time.Hour)
-	scope := &consentv1.Scope{Permissions: []string{Permission}}
+	scope := &consentv1.Scope{Permissions: []string{checkedPermission}}
 	records := consentv1.NewRecordServiceClient(conn)
 	for from := 0; from < len(c.People.IDs); from += peoplePerRequest {
 		request := &consentv1.WriteEventsRequest{}
@@ -128,7 +128,8 @@ func (c Consentd) SDK(b *testing.B, target string, options ...client.Option) Sid
 		AtOnce: 1,
 		Ask: func(_ int, subjects []int, allowed []bool) error {
 			answer, err := sdk.Check(
-				always, client.Question{Subject: c.People.IDs[subjects[0]], Permission: Permission},
+				always,
+				client.Question{Subject: c.People.IDs[subjects[0]], Permission: checkedPermission},
 			)
 			allowed[0] = answer.Allowed
 			return err
@@ -161,7 +162,7 @@ func (c Checks) Unary() Side {
 		Ask: func(_ int, subjects []int, allowed []bool) error {
 			reply, err := c.Check(ctx, &consentv1.CheckRequest{
 				Subject:     c.People.IDs[subjects[0]],
-				Permissions: []string{Permission},
+				Permissions: []string{checkedPermission},
 			})
 			if err != nil {
 				return err
@@ -178,7 +179,7 @@ func (c Checks) Batch(atOnce int) Side {
 	return Side{
 		AtOnce: atOnce,
 		Ask: func(_ int, subjects []int, allowed []bool) error {
-			request := &consentv1.BatchCheckRequest{Permissions: []string{Permission}}
+			request := &consentv1.BatchCheckRequest{Permissions: []string{checkedPermission}}
 			for _, n := range subjects {
 				request.Questions = append(
 					request.Questions, &consentv1.CheckQuestion{Subject: c.People.IDs[n]},
@@ -229,9 +230,9 @@ func Start(tb testing.TB, network, address, program string, args ...string) *loc
 	return p
 }
 
-// ShortDir returns a temporary directory for Unix sockets, whose paths are limited to about 100
+// shortDir returns a temporary directory for Unix sockets, whose paths are limited to about 100
 // bytes.
-func ShortDir(tb testing.TB) string {
+func shortDir(tb testing.TB) string {
 	tb.Helper()
 	dir, err := os.MkdirTemp("", "turns")
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// Length is the duration of one service's measurement turn.
-const Length = 100 * time.Millisecond
+// turnLength is the duration of one service's measurement turn.
+const turnLength = 100 * time.Millisecond
 
 // Side is a client for one of the services under test. Its Ask function checks a batch of AtOnce
 // subjects, and stores the decisions in allowed.
@@ -68,7 +68,7 @@ func (p *People) Rate(b *testing.B, callers int, s Side, took []*hdrhistogram.Hi
 		})
 	}
 
-	end := time.AfterFunc(Length, func() { over.Store(true) })
+	end := time.AfterFunc(turnLength, func() { over.Store(true) })
 	defer end.Stop()
 	all.Wait()
 	return float64(answers.Load()) / time.Since(began).Seconds()
@@ -98,8 +98,8 @@ func Median(of []float64) float64 {
 	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }
 
-// Permission is the permission that all benchmarks check.
-const Permission = "newsletter/email"
+// checkedPermission is the permission that all benchmarks check.
+const checkedPermission = "newsletter/email"
 
 // People are the subjects of a data set. Those with even numbers gave and confirmed consent an hour
 // ago; the others have no record.

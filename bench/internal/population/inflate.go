@@ -104,7 +104,7 @@ func (f *inflater) write(sample []pair) error {
 	return f.out.close()
 }
 
-func (f *inflater) pseudonym(i int) store.Key { return f.pseudonyms.Of(Tenant, ID(i)) }
+func (f *inflater) pseudonym(i int) store.Key { return f.pseudonyms.Of(tenantName, ID(i)) }
 
 func (f *inflater) sortedMembers() []member {
 	members := make([]member, f.Size)

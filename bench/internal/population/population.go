@@ -19,8 +19,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// Tenant is the tenant of all ids.
-const Tenant = "default"
+// tenantName is the tenant of all ids.
+const tenantName = "default"
 
 // GroupSize is the length of the repeating pattern of id kinds. Sizes must be multiples of it.
 const GroupSize = 6

@@ -57,8 +57,8 @@ func (s State) IsResponsive() bool { return s <= Slow }
 const (
 	// Tick is the resolution of failure detection.
 	Tick = 100 * time.Millisecond
-	// SlowPenalty is how long a server stays Slow.
-	SlowPenalty = 2 * time.Second
+	// slowPenalty is how long a server stays Slow.
+	slowPenalty = 2 * time.Second
 
 	// minSilence is the minimum time without incoming data before a server is marked Silent.
 	minSilence = 5 * Tick
@@ -204,9 +204,9 @@ func (m *Machine) Reported(health State) {
 	})
 }
 
-// Penalize marks the server as Slow for the duration of SlowPenalty.
+// Penalize marks the server as Slow for the duration of slowPenalty.
 func (m *Machine) Penalize() {
-	m.apply(func(now time.Time) { m.slowUntil = now.Add(SlowPenalty) })
+	m.apply(func(now time.Time) { m.slowUntil = now.Add(slowPenalty) })
 }
 
 // AnsweredStale records a STALE response. The server's outage is considered to have begun one

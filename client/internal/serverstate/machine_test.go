@@ -57,7 +57,7 @@ func TestTransitions(t *testing.T) {
 			}
 		}, Healthy}},
 		"slow call": {
-			{(*Machine).Penalize, Slow}, {(*Machine).Responded, Slow}, {wait(SlowPenalty), Healthy},
+			{(*Machine).Penalize, Slow}, {(*Machine).Responded, Slow}, {wait(slowPenalty), Healthy},
 		},
 		"freeze": {
 			{unresponsive(100 * ms), Suspect}, {unresponsive(300 * ms), Suspect},

@@ -184,7 +184,7 @@ func longWeight(cost store.Cost) int {
 // long-history semaphore. This keeps opt-outs from starving. write may be nil.
 func maySkipQueue(write *store.WriteCommand, cost store.Cost, now consent.Time) bool {
 	switch {
-	case !OnlyBlocks(write):
+	case !onlyBlocks(write):
 		return false
 	case !cost.ReadsLong:
 		// Skipping the queue is harmless here: timestamps are overwritten only to avoid reading a

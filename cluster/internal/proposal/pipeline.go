@@ -261,7 +261,7 @@ func isRetryable(err error, write *store.WriteCommand, isUncertain bool) bool {
 	case errors.Is(err, consent.ErrRestoring):
 		// A restore can take a long time, so most commands fail immediately. Retry only blocking
 		// events, which must not be lost, and commands whose outcome is still unknown.
-		return OnlyBlocks(write) || isUncertain
+		return onlyBlocks(write) || isUncertain
 	case errors.Is(err, clock.ErrWrong):
 		// Don't retry: a wrong clock needs an operator.
 		return false
@@ -272,14 +272,14 @@ func isRetryable(err error, write *store.WriteCommand, isUncertain bool) bool {
 	}
 }
 
-// OnlyBlocks reports whether write contains only blocking events. It returns false for nil.
-func OnlyBlocks(write *store.WriteCommand) bool { return write != nil && write.OnlyDenies() }
+// onlyBlocks reports whether write contains only blocking events. It returns false for nil.
+func onlyBlocks(write *store.WriteCommand) bool { return write != nil && write.OnlyDenies() }
 
 // explainRestoring adds the restore's progress and advice to an ErrRestoring. write is nil unless
 // the command is a write.
 func (p *Pipeline) explainRestoring(refusal error, write *store.WriteCommand) error {
 	// If even blocking events were rejected, the restore's buffer for them is full.
-	if OnlyBlocks(write) {
+	if onlyBlocks(write) {
 		return p.withRestoreProgress(refusal, "nothing more is written")
 	}
 

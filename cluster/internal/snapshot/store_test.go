@@ -72,8 +72,8 @@ func TestNewerStreamVersionReturnsErrFormat(t *testing.T) {
 		t.Errorf("ReadStreamHeader(newer version) = %v, want %v", err, store.ErrFormat)
 	}
 	newer[len(streamMagic)+3] ^= 1
-	if _, err := ReadStreamHeader(bytes.NewReader(newer)); !errors.Is(err, ErrStream) {
-		t.Errorf("ReadStreamHeader(corrupt header) = %v, want %v", err, ErrStream)
+	if _, err := ReadStreamHeader(bytes.NewReader(newer)); !errors.Is(err, errStream) {
+		t.Errorf("ReadStreamHeader(corrupt header) = %v, want %v", err, errStream)
 	}
 }
 

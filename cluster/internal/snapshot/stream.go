@@ -65,8 +65,8 @@ const (
 	HeaderBytes       = len(streamMagic) + 8 + 4 // size of a snapshot stream's header
 )
 
-// ErrStream is returned for an invalid or corrupt snapshot stream.
-var ErrStream = errors.New("invalid or damaged snapshot stream")
+// errStream is returned for an invalid or corrupt snapshot stream.
+var errStream = errors.New("invalid or damaged snapshot stream")
 
 func encodeStreamHeader(magic string, covers uint64) []byte {
 	head := binary.BigEndian.AppendUint64([]byte(magic), covers)
@@ -77,7 +77,7 @@ func encodeStreamHeader(magic string, covers uint64) []byte {
 func ReadStreamHeader(r io.Reader) (covers uint64, err error) {
 	head := make([]byte, HeaderBytes)
 	if _, err := io.ReadFull(r, head); err != nil {
-		return 0, fmt.Errorf("%w: %w", ErrStream, err)
+		return 0, fmt.Errorf("%w: %w", errStream, err)
 	}
 
 	magic := string(head[:len(streamMagic)])
@@ -85,7 +85,7 @@ func ReadStreamHeader(r io.Reader) (covers uint64, err error) {
 	checksumMatches := bytes.Equal(head, encodeStreamHeader(magic, covers))
 	switch {
 	case !strings.HasPrefix(magic, streamMagicPrefix), !checksumMatches:
-		return 0, ErrStream
+		return 0, errStream
 	case magic != streamMagic:
 		return 0, fmt.Errorf("%w (the snapshot's stream begins with %q, but this version reads %q)",
 			store.ErrFormat, magic, streamMagic)
@@ -130,7 +130,7 @@ func Restore(s *store.Store, stream io.Reader) error {
 	}
 	if applied := s.Applied(); applied != covers {
 		return fmt.Errorf("the restored state is at index %d instead of %d: %w",
-			applied, covers, ErrStream)
+			applied, covers, errStream)
 	}
 	return nil
 }

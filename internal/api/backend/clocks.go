@@ -22,9 +22,9 @@ type Clocks struct {
 	Agreed bool
 }
 
-// Interval returns bounds on the current time for a local clock reading. It also uses the monotonic
+// interval returns bounds on the current time for a local clock reading. It also uses the monotonic
 // clock, so a wall clock step after the measurement moves only one bound.
-func (c *Clocks) Interval(now time.Time) rules.Interval {
+func (c *Clocks) interval(now time.Time) rules.Interval {
 	monotonic := c.At.Add(now.Sub(c.At)).UnixMilli()
 	wall := now.UnixMilli()
 	return rules.Interval{
@@ -37,7 +37,7 @@ func (c *Clocks) Interval(now time.Time) rules.Interval {
 func (v View) Interval(now time.Time) rules.Interval {
 	interval := rules.Instant(consent.TimeOf(now))
 	if v.Clocks != nil {
-		interval = v.Clocks.Interval(now)
+		interval = v.Clocks.interval(now)
 		if v.Clocks.Agreed {
 			return interval
 		}

@@ -43,10 +43,10 @@ func TestProofError(t *testing.T) {
 		{context.DeadlineExceeded, true, consent.ErrStale},
 		{context.DeadlineExceeded, false, consent.ErrNotReady},
 	} {
-		got := ProofError(tt.err, failed, tt.wasProven)
+		got := proofError(tt.err, failed, tt.wasProven)
 		isLate := errors.Is(tt.err, context.DeadlineExceeded)
 		if !errors.Is(got, tt.want) || errors.Is(got, failed) != isLate {
-			t.Errorf("ProofError(%v) = %v, want %v, wrapping the cause only after a timeout",
+			t.Errorf("proofError(%v) = %v, want %v, wrapping the cause only after a timeout",
 				tt.err, got, tt.want)
 		}
 	}

@@ -69,7 +69,7 @@ func (r *Rounds) End() {
 }
 
 // Wait blocks until a round that started after the call proves freshness. Failed rounds, for
-// example during an election, are retried until ctx is done. See ProofError.
+// example during an election, are retried until ctx is done. See proofError.
 func (r *Rounds) Wait(ctx context.Context, wasProven func() bool) error {
 	var failed error
 	for {
@@ -88,15 +88,15 @@ func (r *Rounds) Wait(ctx context.Context, wasProven func() bool) error {
 			}
 			failed = next.Err
 		case <-ctx.Done():
-			return ProofError(ctx.Err(), failed, wasProven())
+			return proofError(ctx.Err(), failed, wasProven())
 		}
 	}
 }
 
-// ProofError returns the error for a call whose context ended with err while it waited for a
+// proofError returns the error for a call whose context ended with err while it waited for a
 // freshness proof. A cancellation is returned unchanged. A timeout becomes consent.ErrStale, or
 // consent.ErrNotReady if wasProven is false, and wraps failed, the last attempt's error.
-func ProofError(err, failed error, wasProven bool) error {
+func proofError(err, failed error, wasProven bool) error {
 	if !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}

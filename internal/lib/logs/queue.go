@@ -19,8 +19,8 @@ const (
 	flushTimeout  = time.Second            // how long Flush waits
 )
 
-// ErrDropped is returned for a dropped line.
-var ErrDropped = errors.New("log line dropped: the log output is blocked or failing")
+// errDropped is returned for a dropped line.
+var errDropped = errors.New("log line dropped: the log output is blocked or failing")
 
 // Queue writes lines asynchronously to an output that may block or fail, such as a pipe or a file
 // on a full disk. Only Flush waits for the output.
@@ -57,13 +57,13 @@ func NewQueue(output io.Writer, format Format) *Queue {
 // Output returns the underlying writer.
 func (q *Queue) Output() io.Writer { return q.output }
 
-// Logger returns a logger that writes to the queue. Its handler returns ErrDropped for a line that
+// Logger returns a logger that writes to the queue. Its handler returns errDropped for a line that
 // was dropped.
 func (q *Queue) Logger(level slog.Leveler) *slog.Logger {
 	return slog.New(queueHandler{q.format(q, level), q})
 }
 
-// Write implements io.Writer for whole lines. It returns ErrDropped if the line is dropped.
+// Write implements io.Writer for whole lines. It returns errDropped if the line is dropped.
 func (q *Queue) Write(line []byte) (int, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -77,7 +77,7 @@ func (q *Queue) Write(line []byte) (int, error) {
 	} else {
 		q.add(queueEntry{dropped: 1})
 	}
-	return 0, ErrDropped
+	return 0, errDropped
 }
 
 // add appends an entry, and starts the writer if necessary. The caller holds the lock.

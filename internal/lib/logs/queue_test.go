@@ -44,7 +44,7 @@ func TestQueueDropsLinesWithoutRoom(t *testing.T) {
 		for range queueBytes/len(line) + 7 {
 			if n, err := q.Write(line); err == nil {
 				accepted++
-			} else if n != 0 || !errors.Is(err, ErrDropped) {
+			} else if n != 0 || !errors.Is(err, errDropped) {
 				t.Fatalf("Write() to a full queue = %d, %v, want 0, ErrDropped", n, err)
 			}
 		}
@@ -70,7 +70,7 @@ func TestQueueDropsLinesWithoutRoom(t *testing.T) {
 }
 
 // TestQueueRetriesFailedWrites uses an output that fails temporarily, like a broken pipe or a full
-// disk. The failed write is retried. Until it succeeds, new lines are rejected with ErrDropped.
+// disk. The failed write is retried. Until it succeeds, new lines are rejected with errDropped.
 func TestQueueRetriesFailedWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		out := &output{err: io.ErrClosedPipe}
@@ -79,7 +79,7 @@ func TestQueueRetriesFailedWrites(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		if _, err := q.Write([]byte("lost\n")); !errors.Is(err, ErrDropped) {
+		if _, err := q.Write([]byte("lost\n")); !errors.Is(err, errDropped) {
 			t.Errorf("Write() while the output is failing = %v, want ErrDropped", err)
 		}
 		out.err = nil

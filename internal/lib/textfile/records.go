@@ -9,8 +9,8 @@ import (
 
 // Errors that affect only one record.
 var (
-	ErrUnclosedQuote   = errors.New("unclosed quote")
-	ErrMalformedQuotes = errors.New(
+	errUnclosedQuote   = errors.New("unclosed quote")
+	errMalformedQuotes = errors.New(
 		"unexpected text after a closing quote: quotes inside a cell must be doubled")
 )
 
@@ -53,7 +53,7 @@ func NewRecords(lines *Lines, delimiter string) *Records {
 }
 
 // Split parses a sample of lines into records. A record that continues past the sample gets
-// ErrUnclosedQuote.
+// errUnclosedQuote.
 func Split(lines []Line, delimiter string) []Record {
 	nothing := bufio.NewReader(strings.NewReader(""))
 	r := NewRecords(&Lines{in: nothing}, delimiter)
@@ -110,9 +110,9 @@ func (r *Records) Next() (Record, error) {
 	}
 
 	if split.state == quotedCell || split.state == malformed {
-		failure := ErrUnclosedQuote
+		failure := errUnclosedQuote
 		if split.state == malformed {
-			failure = ErrMalformedQuotes
+			failure = errMalformedQuotes
 		}
 
 		// The size limit says nothing about a row that starts later, and so is shorter.

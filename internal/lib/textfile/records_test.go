@@ -114,7 +114,7 @@ func splitText(t *testing.T, text, delimiter string) []string {
 
 func TestRecords(t *testing.T) {
 	long := strings.Repeat("x", RowBytes+1)
-	malformed, unclosed := "! "+ErrMalformedQuotes.Error(), "! "+ErrUnclosedQuote.Error()
+	malformed, unclosed := "! "+errMalformedQuotes.Error(), "! "+errUnclosedQuote.Error()
 	tooLong := "! " + ErrRowTooLong.Error()
 	for _, tt := range []struct{ name, text, delimiter, want string }{
 		{"nothing", "", ",", ""},

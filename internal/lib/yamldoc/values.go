@@ -105,7 +105,7 @@ func ParseOmitted(message string) (n int, ok bool) {
 // because they change the meaning of values, and nested aliases can expand to any size. An empty
 // document has no root, but is valid.
 func (f *Faults) Root(text []byte) (root Node, ok bool) {
-	fault := CheckUTF8(text)
+	fault := checkUTF8(text)
 	if fault == nil {
 		root.Node, fault = Read(text)
 	}

@@ -60,7 +60,7 @@ var (
 
 // syntaxFault returns the line and the cause of an error, as far as the library reports them.
 func syntaxFault(text []byte, cause string) *Fault {
-	if fault := CheckUTF8(text); fault != nil {
+	if fault := checkUTF8(text); fault != nil {
 		return fault
 	}
 
@@ -86,8 +86,8 @@ func syntaxFault(text []byte, cause string) *Fault {
 	return &Fault{line, 1, "", "invalid YAML near this line: " + cause}
 }
 
-// CheckUTF8 returns the first UTF-8 encoding error, or nil. Read also accepts UTF-16.
-func CheckUTF8(text []byte) *Fault {
+// checkUTF8 returns the first UTF-8 encoding error, or nil. Read also accepts UTF-16.
+func checkUTF8(text []byte) *Fault {
 	for at := 0; at < len(text); {
 		r, size := utf8.DecodeRune(text[at:])
 		if r == utf8.RuneError && size == 1 {

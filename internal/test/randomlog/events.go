@@ -25,13 +25,13 @@ purposes:
   crm: {bases: [contract], necessary_for_contract: true}
 `
 
-func oneOf[T any](l *Log, values ...T) T { return values[l.random.IntN(len(values))] }
+func oneOf[T any](l *generator, values ...T) T { return values[l.random.IntN(len(values))] }
 
-func (l *Log) oneIn(n int) bool { return l.random.IntN(n) == 0 }
+func (l *generator) oneIn(n int) bool { return l.random.IntN(n) == 0 }
 
-func (l *Log) key() store.Key { return Key(l.random.IntN(l.IDs)) }
+func (l *generator) key() store.Key { return keyOf(l.random.IntN(l.IDs)) }
 
-func (l *Log) policy() store.Command {
+func (l *generator) policy() store.Command {
 	limit := oneOf(l, "", ", expires_after: 1y", ", dormant_after: 2d")
 	if l.oneIn(4) {
 		limit = ", once: true"
@@ -42,12 +42,14 @@ func (l *Log) policy() store.Command {
 	l.fail(err)
 
 	return store.Command{
-		Policy: &store.PolicyCommand{Tenant: Tenant, RequestID: l.requestID(), Document: document},
+		Policy: &store.PolicyCommand{
+			Tenant: tenantName, RequestID: l.requestID(), Document: document,
+		},
 	}
 }
 
 // events returns the events of one write.
-func (l *Log) events() (events []store.KeyedEvent) {
+func (l *generator) events() (events []store.KeyedEvent) {
 	key := l.key()
 	switch percent := l.random.IntN(100); {
 	case percent < 7:
@@ -55,7 +57,7 @@ func (l *Log) events() (events []store.KeyedEvent) {
 	case percent < 11:
 		return []store.KeyedEvent{{Key: key, Event: l.event(event.Unlinked)}}
 	case percent < 19:
-		return []store.KeyedEvent{l.Retraction(key)}
+		return []store.KeyedEvent{l.retraction(key)}
 	}
 
 	for range oneOf(l, 1, 1, 2, 4) {
@@ -68,7 +70,7 @@ func (l *Log) events() (events []store.KeyedEvent) {
 }
 
 // link returns events that link two or three ids from a fixed group of four, to keep groups small.
-func (l *Log) link() (events []store.KeyedEvent) {
+func (l *generator) link() (events []store.KeyedEvent) {
 	const group = 4
 	first := l.random.IntN(l.IDs/group) * group
 	members := l.random.Perm(group)[:oneOf(l, 2, 2, 3)]
@@ -76,7 +78,7 @@ func (l *Log) link() (events []store.KeyedEvent) {
 
 	link := event.Event{Kind: event.Linked, OccurredAt: l.time()}
 	for _, member := range members {
-		link.Linked = append(link.Linked, Key(first+member))
+		link.Linked = append(link.Linked, keyOf(first+member))
 	}
 	for _, key := range link.Linked {
 		events = append(events, store.KeyedEvent{Key: key, Event: link})
@@ -84,9 +86,9 @@ func (l *Log) link() (events []store.KeyedEvent) {
 	return events
 }
 
-// Retraction returns the retraction of an event in an id's history. If the history is empty, the
+// retraction returns the retraction of an event in an id's history. If the history is empty, the
 // retraction names an unknown event.
-func (l *Log) Retraction(key store.Key) store.KeyedEvent {
+func (l *generator) retraction(key store.Key) store.KeyedEvent {
 	history, _, err := l.Store.History(key, backend.HistoryPage{Limit: 1000})
 	l.fail(err)
 
@@ -102,7 +104,7 @@ func (l *Log) Retraction(key store.Key) store.KeyedEvent {
 }
 
 // newOrRepeated returns a new event for key, or replays a recent event, as a nightly sync would.
-func (l *Log) newOrRepeated(key store.Key) store.KeyedEvent {
+func (l *generator) newOrRepeated(key store.Key) store.KeyedEvent {
 	if len(l.sent) == 0 || !l.oneIn(4) {
 		ev := store.KeyedEvent{Key: key, Event: l.event(l.kind())}
 		l.sent = append(l.sent, ev)
@@ -120,7 +122,7 @@ func (l *Log) newOrRepeated(key store.Key) store.KeyedEvent {
 }
 
 // kind returns a random single-id event kind that every rules version supports.
-func (l *Log) kind() event.Kind {
+func (l *generator) kind() event.Kind {
 	if l.oneIn(2) {
 		return event.Granted + event.Kind(l.random.IntN(int(event.Erased)))
 	}
@@ -130,7 +132,7 @@ func (l *Log) kind() event.Kind {
 }
 
 // time returns a random timestamp: zero, a frequently reused value, or a past or future time.
-func (l *Log) time() consent.Time {
+func (l *generator) time() consent.Time {
 	switch percent := l.random.IntN(100); {
 	case percent < 40:
 		return 0
@@ -144,7 +146,7 @@ func (l *Log) time() consent.Time {
 }
 
 // event generates a random event of the given kind that is valid under l.Rules.
-func (l *Log) event(kind event.Kind) event.Event {
+func (l *generator) event(kind event.Kind) event.Event {
 	for {
 		e := event.Event{
 			Kind:       kind,
@@ -172,7 +174,7 @@ func (l *Log) event(kind event.Kind) event.Event {
 	}
 }
 
-func (l *Log) scope() event.Scope {
+func (l *generator) scope() event.Scope {
 	switch l.random.IntN(8) {
 	case 0, 1:
 		return event.Scope{}
@@ -189,7 +191,7 @@ func (l *Log) scope() event.Scope {
 	}
 }
 
-func (l *Log) evidence() event.Evidence {
+func (l *generator) evidence() event.Evidence {
 	if l.oneIn(4) {
 		return event.Evidence{}
 	}
@@ -210,7 +212,7 @@ func (l *Log) evidence() event.Evidence {
 	return evidence
 }
 
-func (l *Log) terms() event.Terms {
+func (l *generator) terms() event.Terms {
 	terms := event.Terms{Explicit: l.oneIn(5), OverridesRestriction: l.oneIn(10)}
 	if l.oneIn(8) {
 		terms.ValidFrom = l.stamp + oneOf(l, -day, minute, 30*day)
@@ -221,7 +223,7 @@ func (l *Log) terms() event.Terms {
 	return terms
 }
 
-func (l *Log) attributes() event.Attributes {
+func (l *generator) attributes() event.Attributes {
 	if l.oneIn(8) {
 		return event.Attributes{GuardianAuthorised: new(l.oneIn(2))}
 	}
@@ -241,7 +243,7 @@ func (l *Log) attributes() event.Attributes {
 }
 
 // sometimes returns one of the values with probability 1/4, and otherwise nil.
-func sometimes[T any](l *Log, values ...T) *T {
+func sometimes[T any](l *generator, values ...T) *T {
 	if !l.oneIn(4) {
 		return nil
 	}

@@ -31,9 +31,10 @@ func (f IDFormat) IDs(n int) []string {
 // placeholder detection: ids that begin and end with a zero, or end in a null-like word such as
 // "nan".
 var IDFormats = []IDFormat{
-	{"uuid", UUID},
-	{"uuid-zeros", func(r *rand.Rand) string { return "0" + UUID(r)[1:35] + "0" }},
-	{"uuid-braces", func(r *rand.Rand) string { return "{" + strings.ToUpper(UUID(r)) + "}" }},
+	{"uuid", randomUUID},
+	{"uuid-zeros", func(r *rand.Rand) string { return "0" + randomUUID(r)[1:35] + "0" }},
+	{"uuid-braces",
+		func(r *rand.Rand) string { return "{" + strings.ToUpper(randomUUID(r)) + "}" }},
 	{"sha256", func(r *rand.Rand) string { return "0" + hexDigits(r, 62) + "0" }},
 	{"md5-uppercase", func(r *rand.Rand) string { return strings.ToUpper(hexDigits(r, 32)) }},
 	{"base64url", func(r *rand.Rand) string { return "a__" + token(r, base64.RawURLEncoding) }},
@@ -57,8 +58,8 @@ func numbered(format string) func(*rand.Rand) string {
 	return func(r *rand.Rand) string { return fmt.Sprintf(format, 100_000+r.IntN(900_000)) }
 }
 
-// UUID returns a random UUID of version 4.
-func UUID(r *rand.Rand) string {
+// randomUUID returns a random UUID of version 4.
+func randomUUID(r *rand.Rand) string {
 	d := hexDigits(r, 32)
 	return d[:8] + "-" + d[8:12] + "-4" + d[13:16] + "-a" + d[17:20] + "-" + d[20:]
 }

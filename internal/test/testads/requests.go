@@ -127,7 +127,7 @@ func (s Shape) request(r *rand.Rand) Request {
 		})
 	}
 
-	request := Request{Subject: UUID(r), Alias: UUID(r), TCString: choice.String()}
+	request := Request{Subject: randomUUID(r), Alias: randomUUID(r), TCString: choice.String()}
 	for _, id := range others[:bidders] {
 		request.Vendors = append(request.Vendors, uint32(id))
 	}

@@ -7,13 +7,13 @@ import (
 	"github.com/consentd/consentd/internal/rules/event"
 )
 
-// MaxViolations is the maximum number of invalid fields listed in one response.
-const MaxViolations = 100
+// maxViolations is the maximum number of invalid fields listed in one response.
+const maxViolations = 100
 
 // InvalidError lists the invalid fields of a request. The zero value is an empty list.
 type InvalidError struct {
 	violations []*violation
-	omitted    int // the number of violations beyond MaxViolations
+	omitted    int // the number of violations beyond maxViolations
 }
 
 // Invalid returns an *InvalidError for one field. The description must not contain a subject's id.
@@ -43,7 +43,7 @@ func (e *InvalidError) Add(part string, err error) bool {
 
 	e.omitted += ofPart.omitted
 	for _, v := range ofPart.violations {
-		if len(e.violations) == MaxViolations {
+		if len(e.violations) == maxViolations {
 			e.omitted++
 			continue
 		}

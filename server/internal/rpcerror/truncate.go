@@ -18,8 +18,8 @@ import (
 // A status is sent in headers. Many clients accept only 8 KiB of headers, and report a larger
 // response as INTERNAL, without the details.
 const (
-	// MaxHeaderBytes is the header budget for a status. It leaves 2 KiB for gRPC and proxy headers.
-	MaxHeaderBytes = 6 << 10
+	// maxHeaderBytes is the header budget for a status. It leaves 2 KiB for gRPC and proxy headers.
+	maxHeaderBytes = 6 << 10
 
 	// MaxMessageBytes is the maximum length of an error message.
 	MaxMessageBytes = 1 << 10
@@ -30,11 +30,11 @@ const (
 	maxDescriptionBytes = 384
 )
 
-// FitHeaders truncates a status to MaxHeaderBytes, so that clients accept it. Excess violations are
+// FitHeaders truncates a status to maxHeaderBytes, so that clients accept it. Excess violations are
 // replaced with a single entry that says how many were omitted.
 func FitHeaders(s *status.Status) *status.Status {
 	full := s.Proto()
-	if HeaderBytes(full) <= MaxHeaderBytes {
+	if headerBytes(full) <= maxHeaderBytes {
 		return s
 	}
 
@@ -75,14 +75,14 @@ func fitDetail(s *statuspb.Status, detail *anypb.Any) *anypb.Any {
 	return without(omitted)
 }
 
-// detailFits reports whether detail can be added to s without exceeding MaxHeaderBytes.
+// detailFits reports whether detail can be added to s without exceeding maxHeaderBytes.
 func detailFits(s *statuspb.Status, detail *anypb.Any) bool {
 	longer := &statuspb.Status{
 		Code:    s.GetCode(),
 		Message: s.GetMessage(),
 		Details: append(slices.Clip(s.GetDetails()), detail),
 	}
-	return HeaderBytes(longer) <= MaxHeaderBytes
+	return headerBytes(longer) <= maxHeaderBytes
 }
 
 // omitLast replaces the last violations with a single one that gives their count.
@@ -109,9 +109,9 @@ func omittedViolation(field string, omitted int) *violation {
 	return &violation{Field: field, Description: yamldoc.Omitted(omitted)}
 }
 
-// HeaderBytes returns the size of a status in the headers, as HTTP/2 counts it. One header has the
+// headerBytes returns the size of a status in the headers, as HTTP/2 counts it. One header has the
 // escaped message, and another the whole status in base64.
-func HeaderBytes(s *statuspb.Status) int {
+func headerBytes(s *statuspb.Status) int {
 	const overhead = 32 // per header
 
 	message := len("grpc-message") + overhead

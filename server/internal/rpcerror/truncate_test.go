@@ -47,8 +47,8 @@ func TestEveryErrorFitsIntoHeaders(t *testing.T) {
 		}
 		s := FitHeaders(NewStatus(consentv1.ErrorReason_INVALID_ARGUMENT,
 			words("message", 10_000), bad))
-		if n := HeaderBytes(s.Proto()); n > MaxHeaderBytes {
-			t.Fatalf("HeaderBytes() = %d, want at most %d", n, MaxHeaderBytes)
+		if n := headerBytes(s.Proto()); n > maxHeaderBytes {
+			t.Fatalf("headerBytes() = %d, want at most %d", n, maxHeaderBytes)
 		}
 		if s.Code() != codes.InvalidArgument || Reason(s) != "INVALID_ARGUMENT" {
 			t.Fatalf("FitHeaders() = %v, want code and reason INVALID_ARGUMENT", s)
@@ -68,8 +68,8 @@ func TestEveryErrorFitsIntoHeaders(t *testing.T) {
 // TestOmittedViolationsAreCountedOnce checks the count of omitted violations when a list is
 // truncated twice.
 func TestOmittedViolationsAreCountedOnce(t *testing.T) {
-	all := make([]*errdetails.BadRequest_FieldViolation, 0, MaxViolations)
-	for i := range MaxViolations {
+	all := make([]*errdetails.BadRequest_FieldViolation, 0, maxViolations)
+	for i := range maxViolations {
 		all = append(all, &errdetails.BadRequest_FieldViolation{
 			Field: fmt.Sprintf("events[%d].subject", i),
 		})

@@ -417,7 +417,7 @@ func LaterRows(list *lists.Reader, sent []uint64) ([]LaterRow, error) {
 	for i := 0; i < len(sent); {
 		row, err := list.Next()
 		if errors.Is(err, io.EOF) {
-			return rows, ErrOtherList
+			return rows, errOtherList
 		}
 		if err != nil {
 			return rows, err
@@ -430,7 +430,7 @@ func LaterRows(list *lists.Reader, sent []uint64) ([]LaterRow, error) {
 		// Each sent row number embeds a running checksum of the ids, so a mismatch means that this
 		// isn't the imported list.
 		if number != sent[i] {
-			return rows, ErrOtherList
+			return rows, errOtherList
 		}
 		named[i].Subject, named[i].File, named[i].Line = row.Subject, row.File, row.Line
 		i++
@@ -438,7 +438,7 @@ func LaterRows(list *lists.Reader, sent []uint64) ([]LaterRow, error) {
 	return named, nil
 }
 
-// ErrOtherList is returned if the given list isn't the one that was imported, or was opened with
+// errOtherList is returned if the given list isn't the one that was imported, or was opened with
 // different options.
-var ErrOtherList = errors.New("can't show ids, because the list or the flags differ from the " +
+var errOtherList = errors.New("can't show ids, because the list or the flags differ from the " +
 	"original import: look up the row numbers in the original list")

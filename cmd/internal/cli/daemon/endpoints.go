@@ -408,7 +408,7 @@ func (f *Endpoints) Secure(peers PeerTLS) (err error) {
 		f.Log.Warn("no authentication: any machine that reaches this server can read and change "+
 			"every record", "hint", "set --callers, --tls-cert and --tls-key")
 	}
-	f.Export(f.Security.Metrics)
+	f.Export(f.Security.metrics)
 	f.Export(func() []Metric { return f.Security.lifetimeMetrics(peers) })
 	return nil
 }

@@ -150,7 +150,7 @@ func TestSecurityMetrics(t *testing.T) {
 	read := func() map[string]float64 {
 		t.Helper()
 		registry := prometheus.NewRegistry()
-		registry.MustRegister(collectorFunc(f.Security.Metrics))
+		registry.MustRegister(collectorFunc(f.Security.metrics))
 		families, err := registry.Gather()
 		if err != nil {
 			t.Fatal(err)

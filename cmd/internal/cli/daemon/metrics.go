@@ -129,8 +129,8 @@ func number(value any) float64 {
 	return math.NaN()
 }
 
-// Metrics returns the authentication and TLS metrics, omitting features that aren't configured.
-func (s Security) Metrics() []Metric {
+// metrics returns the authentication and TLS metrics, omitting features that aren't configured.
+func (s Security) metrics() []Metric {
 	var callersCurrent, filesCurrent any
 	var expires, upstreamExpires time.Time
 	callerExpiry := callerTimes{}

@@ -16,8 +16,8 @@ import (
 	"github.com/klauspost/compress/s2"
 )
 
-// ErrStopped is returned to the reader after Stop.
-var ErrStopped = errors.New("the spool was stopped")
+// errStopped is returned to the reader after Stop.
+var errStopped = errors.New("the spool was stopped")
 
 // Options configure a spool.
 type Options struct {
@@ -138,7 +138,7 @@ func (s *Spool) path(number int) string {
 }
 
 // Next blocks until data is available, and returns the data of one or more complete Add calls. The
-// result is valid until the next call. The error is io.EOF, ErrStopped or a disk error.
+// result is valid until the next call. The error is io.EOF, errStopped or a disk error.
 func (s *Spool) Next() ([]byte, error) {
 	next, err := s.take()
 	if err != nil || next.data != nil {
@@ -166,7 +166,7 @@ func (s *Spool) take() (chunk, error) {
 		case s.err != nil:
 			return chunk{}, s.err
 		case s.isStopped:
-			return chunk{}, ErrStopped
+			return chunk{}, errStopped
 		case len(s.chunks) > 0:
 			oldest := s.chunks[0]
 			s.chunks[0] = chunk{} // let the data be garbage collected
@@ -231,7 +231,7 @@ func (s *Spool) Err() error {
 	return s.err
 }
 
-// Stop drops the backlog, and makes reads fail with ErrStopped. It returns immediately, and leaves
+// Stop drops the backlog, and makes reads fail with errStopped. It returns immediately, and leaves
 // the files for Remove to delete.
 func (s *Spool) Stop() {
 	s.mu.Lock()

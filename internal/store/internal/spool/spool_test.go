@@ -66,7 +66,7 @@ func TestReaderWaits(t *testing.T) {
 	}{
 		"Add":  {func(s *Spool) { s.Add([]byte("x")) }, nil},
 		"End":  {(*Spool).End, io.EOF},
-		"Stop": {(*Spool).Stop, ErrStopped},
+		"Stop": {(*Spool).Stop, errStopped},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := New(Options{FS: vfs.NewMem(), ChunkBytes: 10, MemoryBytes: 10})
