@@ -22,7 +22,7 @@ import (
 // version.
 func eachOldLog(t *testing.T, test func(*testing.T, *oldLog)) {
 	t.Helper()
-	for rules := range version.Rules(version.OldestFold) {
+	for rules := range version.OldestFold {
 		t.Run(fmt.Sprint("rules ", rules), func(t *testing.T) {
 			t.Parallel()
 			test(t, loadOldLog(t, rules))

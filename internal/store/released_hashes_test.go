@@ -23,7 +23,7 @@ var releasedHashes = flag.String("released-hashes", "testdata/released",
 // still supported.
 func eachRecording(t *testing.T, name string, test func(*testing.T, version.Rules, string)) {
 	t.Helper()
-	for rules := version.Rules(version.OldestFold); rules <= version.OldestRules; rules++ {
+	for rules := version.OldestFold; rules <= version.OldestRules; rules++ {
 		file := fmt.Sprintf("hashes-%d-%s.txt", rules+1, name)
 		t.Run(file, func(t *testing.T) {
 			t.Parallel()

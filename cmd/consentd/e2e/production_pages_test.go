@@ -139,7 +139,7 @@ func TestClusterAndSidecarOfPages(t *testing.T) {
 	}
 
 	remote := " --addr " + all + " --ca ca.pem --token-file "
-	policy := filepath.Join(checkout(t), "examples/shop/policy.yaml")
+	policy := filepath.Join(checkout(t), "examples", "shop", "policy.yaml")
 	site.run(t, "consentd cluster status --wait-healthy"+remote+"operator.token\n"+
 		"consentd policy apply "+policy+remote+"operator.token\n"+
 		"consentd record withdraw anna@example.com newsletter/email"+remote+"shop.token\n"+

@@ -50,3 +50,8 @@ func UnknownPermission(t *policy.Tenant, name string) error {
 			"If the permission is new, add it to the policy", name, SpellingHint))
 	}
 }
+
+// OptionalCallHeader is the gRPC metadata key that marks, with any value, a call that its sender
+// can do without, such as one that adds detail to a command's output. A server that rejects such a
+// call for a missing role triggers no alert.
+const OptionalCallHeader = "consentd-extra"

@@ -270,6 +270,7 @@ func IsCountry(code string) bool {
 		func(c byte) bool { return c < 'A' || c > 'Z' })
 }
 
+// IsBirthDate reports whether d is plausible as a birth date that was reported at the given time.
 func IsBirthDate(d Date, reported consent.Time) bool {
 	return d.Year >= firstBirthYear && d.isPast(reported)
 }

@@ -11,10 +11,10 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-const (
-	AdultAge            = 18
-	defaultAgeOfConsent = 16 // Art. 8(1) GDPR
-)
+// AdultAge is the age of majority, in years.
+const AdultAge = 18
+
+const defaultAgeOfConsent = 16 // Art. 8(1) GDPR
 
 // AgeFrom is an age of consent, and the day from which it applies. The zero Date means always.
 type AgeFrom struct {

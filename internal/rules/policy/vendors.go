@@ -74,11 +74,11 @@ func (p *parser) vendors(n node) {
 func hasDuplicateVendor(all []tcf.Registration) bool {
 	var seen [(maxVendor + 1) / 64]uint64
 	for i := range all {
-		word, bit := &seen[all[i].ID/64], uint64(1)<<(all[i].ID%64)
-		if *word&bit != 0 {
+		word, bit := all[i].ID/64, uint64(1)<<(all[i].ID%64)
+		if seen[word]&bit != 0 {
 			return true
 		}
-		*word |= bit
+		seen[word] |= bit
 	}
 	return false
 }

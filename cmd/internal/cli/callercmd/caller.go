@@ -91,9 +91,6 @@ Roles:
   back-up       take backups
   follow        follow the change stream (for sidecars and in-process caches)
 
-A server rejects a callers file with a role that it doesn't know. All replicas and sidecars must run
-0.8.0 or later for check-only, and 0.10.0 or later for forms and erase-person.
-
 Two shorthands expand to the roles that console users need:
   officer    ` + strings.Join(roleShorthands["officer"], ", ") + `
   marketing  ` + strings.Join(roleShorthands["marketing"], ", "),

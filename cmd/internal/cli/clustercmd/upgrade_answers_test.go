@@ -75,6 +75,7 @@ func wantDecision(t *testing.T, addr, subject, permission, want string) {
 // not change.
 func TestAnswersAfterAnUpgrade(t *testing.T) {
 	forEachStories(t, func(t *testing.T, version, addr string) {
+		t.Helper()
 		for _, tt := range []struct{ subject, permission, want string }{
 			{"consented", "games", "ALLOW"},
 			{"withdrawn", "games", "DENY"},
@@ -101,6 +102,7 @@ func TestAnswersAfterAnUpgrade(t *testing.T) {
 // also survive if this version imports the same list and undoes that import.
 func TestUndoAfterAnUpgrade(t *testing.T) {
 	forEachStories(t, func(t *testing.T, _, addr string) {
+		t.Helper()
 		const anna, berta = "anna@example.com", "berta@example.com"
 		event, _ := clitest.FindEvent(t, addr, anna, "WITHDRAWN")
 		revision, _, _ := strings.Cut(event, "/")

@@ -41,6 +41,8 @@ func policyForms(path string) []*regexp.Regexp {
 	switch extension := filepath.Ext(path); {
 	case path == "CHANGELOG.md": // it quotes the policies of earlier releases
 		return nil
+	case path == "internal/rules/policy/example_test.go": // its policy is invalid on purpose
+		return nil
 	case extension == ".md", isExample && extension == ".sh":
 		return []*regexp.Regexp{echoedPolicy, fencedPolicy}
 	case isExample && extension == ".yaml":
