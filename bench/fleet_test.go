@@ -232,8 +232,10 @@ func testFleetFolding(t *testing.T, o bench.Options) {
 	var isUnfolded atomic.Bool
 	isHigh := func(fill *consentv1.FillResponse) bool { return fill.GetBucket() >= 1<<13 }
 	f := &faults{edit: func(n int64, m *consentv1.WatchResponse) bool {
-		if caughtUp := m.GetCaughtUp(); caughtUp != nil && n%2 == 0 {
-			caughtUp.AcceptsFills = false
+		if declinesFills := n%2 == 0; declinesFills {
+			for _, response := range m.GetFilled().GetResponses() {
+				response.Reset()
+			}
 		}
 		if slices.ContainsFunc(m.GetFilled().GetResponses(), isHigh) {
 			isUnfolded.Store(true)

@@ -48,7 +48,7 @@ func (c *largeRecordConn) Invoke(
 	return err
 }
 
-// NewStream returns a stream that doesn't accept fills, so that all fills go through Invoke.
+// NewStream returns a stream that declines its fills, so that all fills go through Invoke.
 func (c *largeRecordConn) NewStream(
 	ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
@@ -61,8 +61,10 @@ type streamWithoutFills struct{ grpc.ClientStream }
 // RecvMsg implements grpc.ClientStream.
 func (s *streamWithoutFills) RecvMsg(m any) error {
 	err := s.ClientStream.RecvMsg(m)
-	if message, ok := m.(*consentv1.WatchResponse); ok && message.GetCaughtUp() != nil {
-		message.GetCaughtUp().AcceptsFills = false
+	if message, ok := m.(*consentv1.WatchResponse); ok {
+		for _, response := range message.GetFilled().GetResponses() {
+			response.Reset()
+		}
 	}
 	return err
 }
