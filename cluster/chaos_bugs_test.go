@@ -111,15 +111,22 @@ func TestEachBugIsCaught(t *testing.T) {
 func tryBug(t *testing.T, seed uint64, plan chaos.Plan) (verdict error) {
 	t.Helper()
 	w := &recordingTB{TB: t}
+	hasStarted := false
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		defer w.cleanUp()
 		r := newChaosRun(w, seed)
+		hasStarted = true
 		ops := r.runPlan(plan)
 		verdict = r.checkHistory(ops)
 	}()
 	<-done
+
+	// A broken setup fails with every bug, and would hide that no checker has run.
+	if !hasStarted {
+		t.Fatalf("setting up the run with seed %d: %v", seed, w.err())
+	}
 	return errors.Join(verdict, w.err())
 }
 
