@@ -65,7 +65,7 @@ func wantRefusal(t *testing.T, o Options, text string) {
 		closeNode(t, n)
 	}
 
-	wantError(t, err, bootstrap.ErrOutdatedPeer, text, oldestPeerRelease, "stop all replicas")
+	wantError(t, err, bootstrap.ErrOutdatedPeer, text, "stop all replicas", "each release in turn")
 	if diff := cmp.Diff(before, fileSums(t, o.DataDir)); diff != "" {
 		t.Errorf("New() modified the data directory (-before +after):\n%s", diff)
 	}

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
@@ -244,5 +246,25 @@ func TestRestoreCancelled(t *testing.T) {
 	})
 	if r.replica.restored.Load() != nil {
 		t.Error("a partial backup was restored, want no restore")
+	}
+}
+
+// TestOldClientsGetNoBackup checks that a client which can't read the backup learns the cause.
+func TestOldClientsGetNoBackup(t *testing.T) {
+	r := newRig(t)
+	oldest := uint32(version.OldestRules)
+	for readable, isRefused := range map[uint32]bool{
+		0: false, oldest - 1: true, oldest: false, math.MaxUint32: false,
+	} {
+		stream, err := r.cluster.BackUp(background(t), &consentv1.BackUpRequest{Rules: readable})
+		for err == nil {
+			_, err = stream.Recv()
+		}
+
+		if isRefused {
+			wantViolation(t, err, "rules")
+		} else if !errors.Is(err, io.EOF) {
+			t.Errorf("BackUp(rules %d) = %v, want a backup", readable, err)
+		}
 	}
 }
