@@ -45,7 +45,7 @@ func ParseNumber(text string) (uint64, error) {
 	number, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
 	if err != nil || number == 0 {
 		return 0, cli.UsageErrorf("invalid --undo %q: expected the number that 'consentd import' "+
-			"printed", text)
+			"printed. Imports by older versions can't be undone", text)
 	}
 	return number, nil
 }
