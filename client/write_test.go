@@ -465,3 +465,17 @@ func TestWithdrawAndGrant(t *testing.T) {
 			"permission withdrawn", err)
 	}
 }
+
+// TestDroppedObjectionFails checks that RecordSignal doesn't report success if an outdated replica
+// records the TC string, but neither records nor mentions the objection.
+func TestDroppedObjectionFails(t *testing.T) {
+	c := dial(t, fakeServer(t,
+		func(g *grpc.Server) { consentv1.RegisterRecordServiceServer(g, &scriptedRecords{}) }))
+
+	_, err := c.RecordSignal(t.Context(), &consentv1.RecordSignalRequest{
+		Subject: anna, Signals: &consentv1.Signals{TcString: tcAgreed, Gpc: true},
+	})
+	if !errors.Is(err, consent.ErrUpgrade) {
+		t.Errorf("RecordSignal() with a dropped objection = %v, want ErrUpgrade", err)
+	}
+}

@@ -168,6 +168,36 @@ func TestReplayedSignals(t *testing.T) {
 		})
 	}
 
+	// Release 0.4.0 stored a string's consent without an expiry.
+	t.Run("a replay doesn't restore a retracted consent without an expiry", func(t *testing.T) {
+		b := banner{leader, t}
+		firstEvent := func(subject string) *consentv1.RecordedEvent {
+			request := &consentv1.ListEventsRequest{Subject: subject}
+			reply, err := b.records.ListEvents(background(t), request)
+			return must[*consentv1.ListEventsResponse](t)(reply, err).GetEvents()[0]
+		}
+		b.signal("model", stringOf(agreed, agreedAt), never)
+		stored := firstEvent("model").GetEvent()
+		stored.Subject, stored.Terms = "ben", nil
+		b.send(stored)
+		if !b.allows("ben") {
+			t.Fatal("Check() after the consent = DENY, want ALLOW")
+		}
+
+		retraction := eventOf("ben", consentv1.EventKind_EVENT_KIND_RETRACTED)
+		retraction.Retraction = &consentv1.Retraction{
+			Revision: firstEvent("ben").GetRevision(), Reason: "a test", Author: "dpo",
+		}
+		b.send(retraction)
+		b.signal("ben", stringOf(agreed, agreedAt), never)
+		if b.allows("ben") {
+			t.Error("Check() after the retraction and a replay = ALLOW, want DENY")
+		}
+		if got := b.historyLength("ben"); got != 2 {
+			t.Errorf("history length = %d, want 2, because the replay is no new event", got)
+		}
+	})
+
 	t.Run("the reply names an opt-out that got another time", func(t *testing.T) {
 		b := banner{leader, t}
 		b.send(occurred(grant("cleo", "ads"), time.Now()))

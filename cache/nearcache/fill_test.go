@@ -151,6 +151,8 @@ func TestCacheRejectsInvalidRecords(t *testing.T) {
 		"of a later position": func(m *consentv1.FillResponse) { m.Record = testRecord(t, 1, 11) },
 		"invalid bucket":      func(m *consentv1.FillResponse) { m.Bucket = event.Buckets },
 		"of another tenant":   func(m *consentv1.FillResponse) { m.Record = testRecord(t, 2, 4) },
+		// The low bits of the first word are the record's format, which names its fold.
+		"of an outdated fold": func(m *consentv1.FillResponse) { m.Record[0]-- },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, nil, func(r *fixture) {
