@@ -1,7 +1,8 @@
 // Package client is the Go SDK of consentd. It checks whether a person's data may be used for a
 // permission now, and records consents and opt-outs.
 //
-// This package is the supported Go API, with client/consenttest, consent and proto/consent/v1.
+// The supported Go API is this package, client/consenttest, consent and proto/consent/v1. The
+// names that the user docs show, and the sentinel errors, keep working in the next release.
 //
 // # Usage
 //
@@ -32,7 +33,7 @@
 //
 // The client accepts an ALLOW only for the exact request that it sent. A response that doesn't
 // match the request, or ignores one of its aliases or signals, is an error. A failed check always
-// returns an [*Error] with a reason.
+// returns an [*Error].
 //
 // # Where a check is answered
 //

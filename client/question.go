@@ -42,10 +42,12 @@ type IDs []string
 func NewIDs(ids ...string) *IDs { return (*IDs)(&ids) }
 
 // Signals are a person's choices as carried by a web or ad request: TCString, GPP with GPPSID, GPC,
-// and the Vendors to check. Answer.AllowsVendor returns the result for each vendor.
+// and the Vendors to check. [wire.Signals] describes these fields, which are part of the SDK.
+// Answer.AllowsVendor returns the result for each vendor.
 type Signals = wire.Signals
 
-// SignalSet is a set of signal kinds, as used in Answer.IgnoredSignals.
+// SignalSet is a set of signal kinds, as used in Answer.IgnoredSignals. [wire.SignalSet.Has] tests
+// for one kind.
 type SignalSet = wire.SignalSet
 
 // The kinds of signals.

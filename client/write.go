@@ -278,7 +278,8 @@ func uncoveredText(reply *consentv1.WriteEventsResponse) string {
 // as a consent or a refusal for each permission that sets "tcf" in the policy, and only its hash is
 // stored. Global Privacy Control and "do not sell" are recorded as an objection to each permission
 // that sets "gpc: objection". The tenant, request id, retries and errors are as in Write. It
-// returns consent.ErrUpgrade if a 0.4.0 replica recorded the TC string, but dropped the objection.
+// returns consent.ErrUpgrade if an outdated replica recorded the TC string, but dropped the
+// objection.
 func (c *Client) RecordSignal(
 	ctx context.Context, r *consentv1.RecordSignalRequest,
 ) (*consentv1.RecordSignalResponse, error) {

@@ -107,10 +107,10 @@ func TestRetentionSurvivesLeaderFailover(t *testing.T) {
 			t.Errorf("LastRetentionPass on a follower = %v, want the zero time", at)
 		}
 
-		// The leader's PolicyError is preserved when it is returned through a follower.
+		// The leader's policy.Error is preserved when it is returned through a follower.
 		err := putAdsPolicy(t, follower, adsPolicy+"    proof_required: false\n")
 		if _, ok := errors.AsType[*policy.Error](err); !ok {
-			t.Errorf("PutPolicy(policy that depends on deleted refusals) = %v, want a PolicyError",
+			t.Errorf("PutPolicy(policy that depends on deleted refusals) = %v, want a policy.Error",
 				err)
 		}
 

@@ -78,8 +78,9 @@ var (
 	// ErrNoLeader is returned when an operation requires the leader, and no leader is reachable.
 	ErrNoLeader = errors.New("no leader: try again in a moment. If that doesn't help, run " +
 		"'consentd cluster status'")
-	// ErrUnreached is returned when a call definitely didn't reach the other replica. With any
-	// other error, the call may have been delivered.
+	// ErrUnreached is returned when a replica's call definitely didn't reach another replica. With
+	// any other error, the call may have been delivered. If the SDK itself can't reach a server, it
+	// returns client.ErrUnreachable.
 	ErrUnreached = errors.New("the replica can't be reached: try again, or run 'consentd cluster " +
 		"status'")
 	// ErrUnknownMember is returned when the cluster has no member with that id. Replicas of other

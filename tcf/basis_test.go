@@ -127,6 +127,6 @@ func TestDisclosureIsRequired(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := c.Valid(june2026); !errors.Is(err, errUndisclosed) {
-		t.Errorf("Valid() without disclosed vendors = %v, want ErrUndisclosed", err)
+		t.Errorf("Valid() without disclosed vendors = %v, want errUndisclosed", err)
 	}
 }

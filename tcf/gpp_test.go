@@ -41,7 +41,7 @@ func TestHeaders(t *testing.T) {
 				continue
 			}
 			if _, err := ParseGPP(wrong); !errors.Is(err, errHeader) {
-				t.Errorf("ParseGPP(%s with %s section) = %v, want ErrHeader", header, name, err)
+				t.Errorf("ParseGPP(%s with %s section) = %v, want errHeader", header, name, err)
 			}
 		}
 	}

@@ -171,7 +171,7 @@ func TestCompareRefuses(t *testing.T) {
 			got, err := Compare(sampleReport(1), other, nil)
 			if !errors.Is(err, errIncomparable) || got != nil ||
 				!strings.Contains(err.Error(), test.want) {
-				t.Errorf("Compare() = %v, %v, want ErrIncomparable containing %q",
+				t.Errorf("Compare() = %v, %v, want errIncomparable containing %q",
 					got, err, test.want)
 			}
 		})
@@ -179,13 +179,13 @@ func TestCompareRefuses(t *testing.T) {
 	missing := []Regress{{"first-write", 0.05}}
 	_, err := Compare(sampleReport(1), sampleReport(1), missing)
 	if !errors.Is(err, errIncomparable) {
-		t.Errorf("Compare(limit on a missing metric) = %v, want ErrIncomparable", err)
+		t.Errorf("Compare(limit on a missing metric) = %v, want errIncomparable", err)
 	}
 	closed, busier := sampleReport(1), sampleReport(1)
 	closed.Settings.Loop, busier.Settings.Loop, busier.Settings.Callers = "closed", "closed", 64
 	if _, err := Compare(closed, busier, nil); !errors.Is(err, errIncomparable) ||
 		!strings.Contains(err.Error(), "callers (256, then 64)") {
-		t.Errorf("Compare(different caller counts) = %v, want ErrIncomparable naming both counts",
+		t.Errorf("Compare(different caller counts) = %v, want errIncomparable naming both counts",
 			err)
 	}
 }
@@ -302,7 +302,7 @@ func TestCompareNeverPassesWrongAnswers(t *testing.T) {
 
 	for name, pair := range map[string][2]*Report{"old": {wrong, correct}, "new": {correct, wrong}} {
 		if _, err := Compare(pair[0], pair[1], limits); !errors.Is(err, errIncomparable) {
-			t.Errorf("Compare(wrong answer in the %s report) = %v, want ErrIncomparable", name, err)
+			t.Errorf("Compare(wrong answer in the %s report) = %v, want errIncomparable", name, err)
 		}
 	}
 	if got, err := Compare(reportWithP99(50, 50, 50), wrong, limits); err != nil || !got.Regressed() {

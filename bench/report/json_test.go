@@ -84,7 +84,7 @@ func TestReadReportRefuses(t *testing.T) {
 				t.Errorf("ReadReport() = %v, %v, want an error containing %q", got, err, test.want)
 			}
 			if errors.Is(err, errSchema) != test.schema {
-				t.Errorf("errors.Is(%v, ErrSchema) = %t, want %t", err, !test.schema, test.schema)
+				t.Errorf("errors.Is(%v, errSchema) = %t, want %t", err, !test.schema, test.schema)
 			}
 		})
 	}

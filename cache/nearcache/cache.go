@@ -54,8 +54,8 @@ type Options struct {
 	// Conn is a connection to one or more replicas of a cluster. The caller must close it after
 	// closing the Cache.
 	Conn grpc.ClientConnInterface
-	// MaxBytes limits the cache's memory, including overhead. The default is cache.DefaultBytes,
-	// and the minimum is cache.MinBytes.
+	// MaxBytes limits the cache's memory, including overhead. The default is 256 MiB, and the
+	// minimum is cache.MinBytes.
 	MaxBytes int64
 	// MaxStaleness tightens the staleness bound for this cache. It is ignored if it is 0 or exceeds
 	// the cluster's bound.

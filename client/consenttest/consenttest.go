@@ -8,7 +8,7 @@
 //
 // A server starts within milliseconds, so each test can have its own.
 //
-// This package is part of the supported Go API, with client and proto/consent/v1.
+// This package is part of the supported Go API, with client, consent and proto/consent/v1.
 package consenttest
 
 import (
@@ -118,8 +118,9 @@ func New(policy string) (_ *Server, err error) {
 	return s, err
 }
 
-// Close stops the server and deletes its data. A test may call it to simulate an outage. Repeated
-// and concurrent calls wait for the first call, and return its result.
+// Close stops the server and deletes its data. It also closes the Server's own client, so to
+// simulate an outage, use a client that you dialed to Addr. Repeated and concurrent calls wait for
+// the first call, and return its result.
 func (s *Server) Close() error {
 	s.closeOnce.Do(func() { s.closeErr = s.stop() })
 	return s.closeErr

@@ -89,7 +89,7 @@ func TestRetractedRetractionSurvives(t *testing.T) {
 	mistake := retract(2, withdrawal)
 	list := Survivors([]event.Event{withdrawal, mistake, retract(3, mistake)}, nil)
 	if len(list) != 2 || list[0].Of != 0 || list[1].Of != 2 {
-		t.Errorf("KeptByRestore() = %+v, want the withdrawal and the second retraction", list)
+		t.Errorf("Survivors() = %+v, want the withdrawal and the second retraction", list)
 	}
 }
 

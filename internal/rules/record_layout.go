@@ -246,8 +246,7 @@ func (r Record) requiredFormat() uint64 {
 }
 
 // RecordFormat identifies the record layout to remote readers. Two versions can exchange records
-// only if they support the same format. Downgrade removes newer facts for readers that run the
-// first release.
+// only if they support the same format.
 const RecordFormat = firstFormat
 
 // ForDecisions returns a copy of the record with only the words that decisions depend on, reusing

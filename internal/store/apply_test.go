@@ -97,7 +97,7 @@ func TestStampsAreMonotonic(t *testing.T) {
 	}
 	_, err := f.store.Apply(f.index()+1, EncodeEntry(event.MaxTime+1, nil))
 	if !errors.Is(err, errEntry) {
-		t.Errorf("Apply(entry with a timestamp after MaxTime) = %v, want ErrEntry", err)
+		t.Errorf("Apply(entry with a timestamp after MaxTime) = %v, want errEntry", err)
 	}
 }
 
@@ -109,7 +109,7 @@ func TestApplyRejectsCorruptEntry(t *testing.T) {
 	entry := EncodeEntry(f.stamp+1, []Command{f.command(nthKey(1), eventAt(event.Withdrawn, 0))})
 	entry[20] ^= 1
 	if _, err := f.store.Apply(2, entry); !errors.Is(err, errEntry) {
-		t.Errorf("Apply(corrupt entry) = %v, want ErrEntry", err)
+		t.Errorf("Apply(corrupt entry) = %v, want errEntry", err)
 	}
 	if f.store.Applied() != 1 || stateHash(t, f.store) != before {
 		t.Error("Apply(corrupt entry) changed the applied index or the state, want both unchanged")

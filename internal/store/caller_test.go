@@ -190,7 +190,7 @@ func TestCallerNeedsRules(t *testing.T) {
 		t.Errorf("DecodeCommand() = %+v, %v, want %+v", c, err, named)
 	}
 	if _, err := DecodeCommandBy(want, version.FirstRules); !errors.Is(err, errEntry) {
-		t.Errorf("DecodeCommandBy(FirstRules) = %v, want ErrEntry", err)
+		t.Errorf("DecodeCommandBy(FirstRules) = %v, want errEntry", err)
 	}
 	wrapped := plain
 	wrapped.Rules, wrapped.Writer = version.SecondRules, "v1.5"
@@ -223,7 +223,7 @@ func FuzzDecodeEventValue(f *testing.F) {
 		got, err := decodeEventValue(key, value)
 		if err != nil {
 			if !errors.Is(err, errLedger) {
-				t.Fatalf("decodeEventValue() = %v, want ErrLedger", err)
+				t.Fatalf("decodeEventValue() = %v, want errLedger", err)
 			}
 			return
 		}

@@ -41,7 +41,7 @@ func TestVersionsApplyAlike(t *testing.T) {
 	older.mustPutPolicy(shopPolicy(t, 1), "")
 	var faults *policy.Error
 	if r := older.putPolicy(nextPolicy(t, 2), ""); !errors.As(r.Err, &faults) {
-		t.Fatalf("putPolicy(key from a newer rules version) = %v, want a PolicyError", r.Err)
+		t.Fatalf("putPolicy(key from a newer rules version) = %v, want a policy.Error", r.Err)
 	}
 	older.write(nthKey(1), granted(0, "newsletter/email"))
 	newer := openStore(t, Options{Rules: nextVersion()})
@@ -79,7 +79,7 @@ func TestOlderVersionStopsUntilUpgraded(t *testing.T) {
 	_, err := s.Apply(2, newer.log[1])
 	if !errors.Is(err, errEntry) || !errors.Is(err, ErrFormat) ||
 		!strings.Contains(err.Error(), "install v9.8.7") {
-		t.Fatalf("Apply(command with newer rules) = %v, want ErrEntry and ErrFormat containing "+
+		t.Fatalf("Apply(command with newer rules) = %v, want errEntry and ErrFormat containing "+
 			"\"install v9.8.7\"", err)
 	}
 	if s.Applied() != 1 || stateHash(t, s) != before {

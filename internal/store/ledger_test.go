@@ -211,13 +211,13 @@ func TestDamagedRecordsAreRefused(t *testing.T) {
 				t.Fatal(err)
 			}
 			if _, err := s.StateHash(); !errors.Is(err, errLedger) {
-				t.Errorf("StateHash = %v, want ErrLedger", err)
+				t.Errorf("StateHash = %v, want errLedger", err)
 			}
 			closeStore(t, s)
 			if _, err := Open(
 				Options{FS: o.FS, Dir: o.Dir, Logger: discardLogger},
 			); !errors.Is(err, errLedger) {
-				t.Errorf("Open = %v, want ErrLedger", err)
+				t.Errorf("Open = %v, want errLedger", err)
 			}
 		})
 	}
@@ -274,7 +274,7 @@ func TestNewerValuesReturnErrFormat(t *testing.T) {
 			}
 			l.release()
 			if _, err := Open(o); !errors.Is(err, ErrFormat) || !errors.Is(err, errLedger) {
-				t.Errorf("Open = %v, want ErrLedger and ErrFormat", err)
+				t.Errorf("Open = %v, want errLedger and ErrFormat", err)
 			}
 		})
 	}
@@ -289,7 +289,7 @@ func TestNewerEventReturnsErrFormat(t *testing.T) {
 	value[len(value)-len(ev)] = byte(version.NewestRules) + 2
 	_, err := decodeEventValue(eventKey(nil, nthKey(1), eventPosition{}), value)
 	if !errors.Is(err, ErrFormat) || !errors.Is(err, errLedger) {
-		t.Errorf("decodeEventValue(newer format) = %v, want ErrLedger and ErrFormat", err)
+		t.Errorf("decodeEventValue(newer format) = %v, want errLedger and ErrFormat", err)
 	}
 }
 
@@ -377,7 +377,7 @@ func TestReadErrorsAreReported(t *testing.T) {
 		},
 	} {
 		if err := read(); !errors.Is(err, errLedger) || !errors.Is(err, errBroken) {
-			t.Errorf("reading %s: got %v, want ErrLedger and %v", name, err, errBroken)
+			t.Errorf("reading %s: got %v, want errLedger and %v", name, err, errBroken)
 		}
 	}
 }

@@ -370,7 +370,7 @@ func TestInspectIncompleteLinks(t *testing.T) {
 		t.Fatalf("readSnapshot() = %v, skipped a links entry = %t, want nil, true", err, left)
 	}
 	if err := i.finish(); !errors.Is(err, errLedger) {
-		t.Errorf("finish() = %v, want ErrLedger", err)
+		t.Errorf("finish() = %v, want errLedger", err)
 	}
 }
 

@@ -131,13 +131,13 @@ func TestEntryRefusesDamage(t *testing.T) {
 	for name, whole := range exampleEntries(exampleCommands()) {
 		for i := range whole {
 			if _, err := decodeEntry(whole[:i], version.NewestRules); !errors.Is(err, errEntry) {
-				t.Fatalf("decodeEntry(%s, truncated to %d bytes) = %v, want ErrEntry", name, i, err)
+				t.Fatalf("decodeEntry(%s, truncated to %d bytes) = %v, want errEntry", name, i, err)
 			}
 			for bit := range 8 {
 				damaged := append([]byte(nil), whole...)
 				damaged[i] ^= 1 << bit
 				if _, err := decodeEntry(damaged, version.NewestRules); !errors.Is(err, errEntry) {
-					t.Fatalf("decodeEntry(%s, bit %d of byte %d flipped) = %v, want ErrEntry",
+					t.Fatalf("decodeEntry(%s, bit %d of byte %d flipped) = %v, want errEntry",
 						name, bit, i, err)
 				}
 			}
@@ -208,7 +208,7 @@ func TestEntryRefusesUnknownFields(t *testing.T) {
 			if _, err := decodeEntry(
 				withChecksum(tt.body), version.NewestRules,
 			); !errors.Is(err, errEntry) {
-				t.Errorf("decodeEntry() = %v, want ErrEntry", err)
+				t.Errorf("decodeEntry() = %v, want errEntry", err)
 			}
 		})
 	}
@@ -272,7 +272,7 @@ func TestNewerEntriesNameTheVersionToInstall(t *testing.T) {
 			_, err := decodeEntry(tt.entry, version.NewestRules)
 			if !errors.Is(err, errEntry) || !errors.Is(err, ErrFormat) ||
 				!strings.Contains(err.Error(), "install v9.8.7") {
-				t.Errorf("decodeEntry() = %v, want ErrEntry and ErrFormat mentioning \"install "+
+				t.Errorf("decodeEntry() = %v, want errEntry and ErrFormat mentioning \"install "+
 					"v9.8.7\"", err)
 			}
 		})

@@ -14,8 +14,8 @@ import (
 // that falls back to its oldest rules while a member's version is unknown.
 //
 // A command with outdated rules is applied under version.OldestFold instead. The old release has
-// already acknowledged it, so each event must be stored with the EventID that it had there, which a
-// retraction may refer to.
+// already acknowledged it, so each event must be stored with the event.ID that it had there, which
+// a retraction may refer to.
 
 // outdatedRestoreTimeout replaces restoreTimeout under outdated rules. Those releases resumed
 // accepting writes after this timeout, so a longer one would reject writes that they accepted.

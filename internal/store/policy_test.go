@@ -176,7 +176,7 @@ func TestRefusedPolicies(t *testing.T) {
 	f := newFeeder(t, openStore(t, Options{}))
 	var faults *policy.Error
 	if r := f.putPolicy([]byte("no policy"), ""); !errors.As(r.Err, &faults) {
-		t.Errorf("putPolicy(invalid document) = %v, want a PolicyError", r.Err)
+		t.Errorf("putPolicy(invalid document) = %v, want a policy.Error", r.Err)
 	}
 	if _, err := f.store.Policy(testTenant, 0); !errors.Is(err, consent.ErrUnknownTenant) {
 		t.Errorf("Policy(unknown tenant) = %v, want ErrUnknownTenant", err)
@@ -224,7 +224,7 @@ func TestDamagedPoliciesAreRefused(t *testing.T) {
 			}
 			closeStore(t, s)
 			if _, err := Open(o); !errors.Is(err, errLedger) || !errors.Is(err, tt.want) {
-				t.Errorf("Open = %v, want ErrLedger and %v", err, tt.want)
+				t.Errorf("Open = %v, want errLedger and %v", err, tt.want)
 			}
 		})
 	}

@@ -40,7 +40,7 @@ func TestRetentionStateRoundTrip(t *testing.T) {
 			t.Fatalf("decodeRetention() = %+v, %v, want %+v", got, err, want)
 		}
 		if _, err := decodeRetention(nil, value[:len(value)-1]); !errors.Is(err, errLedger) {
-			t.Fatalf("decodeRetention(truncated value) = %v, want ErrLedger", err)
+			t.Fatalf("decodeRetention(truncated value) = %v, want errLedger", err)
 		}
 	})
 }
@@ -57,7 +57,7 @@ func FuzzDecodeRetention(f *testing.F) {
 		first, err := decodeRetention(nil, value)
 		if err != nil {
 			if !errors.Is(err, errLedger) {
-				t.Fatalf("decodeRetention() = %v, want ErrLedger", err)
+				t.Fatalf("decodeRetention() = %v, want errLedger", err)
 			}
 			return
 		}

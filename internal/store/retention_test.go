@@ -424,7 +424,7 @@ func TestPolicyThatNeedsDeletedRecordsChangesNothing(t *testing.T) {
 
 	if _, ok := errors.AsType[*policy.Error](refused); !ok || predicted == nil ||
 		predicted.Error() != refused.Error() {
-		t.Errorf("putPolicy() = %v, CheckPolicy() = %v, want the same PolicyError",
+		t.Errorf("putPolicy() = %v, CheckPolicy() = %v, want the same policy.Error",
 			refused, predicted)
 	}
 	if f.tenant() != before {

@@ -219,7 +219,7 @@ func TestEditOtherLayouts(t *testing.T) {
 		},
 	} {
 		if text, err := edit(); !errors.Is(err, errLayout) {
-			t.Errorf("%s: edit error = %v, want ErrLayout; output:\n%s", name, err, text)
+			t.Errorf("%s: edit error = %v, want errLayout; output:\n%s", name, err, text)
 		}
 	}
 }

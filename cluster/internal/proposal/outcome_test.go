@@ -97,7 +97,7 @@ func TestErrorRoundTrip(t *testing.T) {
 	_, err := DecodeOutcome(EncodeOutcome(store.Result{}, faulty), &aPut)
 	var got *policy.Error
 	if !errors.As(err, &got) || !cmp.Equal(got, faulty) {
-		t.Errorf("PolicyError after a round trip = %v, want %v", err, faulty)
+		t.Errorf("policy.Error after a round trip = %v, want %v", err, faulty)
 	}
 }
 

@@ -33,7 +33,7 @@ type Cache interface {
 type Batcher interface{ NewBatch() Batch }
 
 // Batch is a Cache that fetches the missing records of many checks together, which is much cheaper
-// than calling Look for each. It is only an optimization, and returns no errors: if a record is
+// than calling Lookup for each. It is only an optimization, and returns no errors: if a record is
 // still missing after Fetch, the check calls Lookup, or is sent to a replica. It isn't safe for
 // concurrent use.
 type Batch interface {

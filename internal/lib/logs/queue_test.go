@@ -45,7 +45,7 @@ func TestQueueDropsLinesWithoutRoom(t *testing.T) {
 			if n, err := q.Write(line); err == nil {
 				accepted++
 			} else if n != 0 || !errors.Is(err, errDropped) {
-				t.Fatalf("Write() to a full queue = %d, %v, want 0, ErrDropped", n, err)
+				t.Fatalf("Write() to a full queue = %d, %v, want 0, errDropped", n, err)
 			}
 		}
 		if accepted != queueBytes/len(line) {
@@ -80,7 +80,7 @@ func TestQueueRetriesFailedWrites(t *testing.T) {
 		}
 		synctest.Wait()
 		if _, err := q.Write([]byte("lost\n")); !errors.Is(err, errDropped) {
-			t.Errorf("Write() while the output is failing = %v, want ErrDropped", err)
+			t.Errorf("Write() while the output is failing = %v, want errDropped", err)
 		}
 		out.err = nil
 		q.Flush()

@@ -55,7 +55,7 @@ func TestSetScope(t *testing.T) {
 		{"a grant of everything", of(Granted), nil, everything, refused},
 		{"a grant of names and everything", of(Granted), names, everything, refused},
 		{"a use of everything", of(Used), nil, everything, refused},
-		{"a grant of nothing, which ValidateEvent refuses", of(Granted), none, false, "everything"},
+		{"a grant of nothing, which Validate refuses", of(Granted), none, false, "everything"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

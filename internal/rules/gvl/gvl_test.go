@@ -205,7 +205,7 @@ func TestUpdateErrors(t *testing.T) {
 	}
 	_, err = list.Update([]byte("tcf: {}"), Selection{})
 	if !errors.As(err, new(*policy.Error)) {
-		t.Errorf("Update(invalid policy) = %v, want a PolicyError", err)
+		t.Errorf("Update(invalid policy) = %v, want a policy.Error", err)
 	}
 
 	pol := "tcf: {publisher: true}\n" + purposes

@@ -1,7 +1,7 @@
 // Package testrace keeps slow tests away from the race detector if it can find nothing in them.
 //
 // Every test runs under the detector unless it calls [Skip], so a forgotten marker costs only time.
-// TestRaceDetectorSkipsNoConcurrentTest in internal/project rejects a wrong marker.
+// TestRaceDetectorSkipsNoConcurrentTest in internal/test/project rejects a wrong marker.
 package testrace
 
 import (

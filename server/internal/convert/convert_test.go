@@ -160,7 +160,7 @@ func TestMethodsMatchContract(t *testing.T) {
 		}
 		_, inContract := consentv1.Method_name[int32(n)]
 		if err := event.Validate(e); (err == nil) != inContract {
-			t.Errorf("ValidateEvent(method %d) = %v, want error: %t", n, err, !inContract)
+			t.Errorf("Validate(method %d) = %v, want error: %t", n, err, !inContract)
 		}
 	}
 }

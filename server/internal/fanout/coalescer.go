@@ -55,9 +55,9 @@ func (c *coalescer) stop() {
 	close(c.current.Load().next)
 }
 
-// beyond returns a channel that is closed when a follower that has read up to index should read
-// again: immediately if the last wake-up covered later changes, and otherwise at the next one.
-func (c *coalescer) beyond(index uint64) <-chan struct{} {
+// changedAfter returns a channel that is closed when a follower that has read up to index should
+// read again: immediately if the last wake-up covered later changes, and otherwise at the next one.
+func (c *coalescer) changedAfter(index uint64) <-chan struct{} {
 	current := c.current.Load()
 	if index < current.index {
 		return closed

@@ -121,7 +121,7 @@ func (f *Follower) ChangedAfter(index uint64) (due <-chan struct{}, cancel func(
 	if c == nil {
 		return f.group.log.ChangedAfter(index)
 	}
-	return c.beyond(index), func() {}
+	return c.changedAfter(index), func() {}
 }
 
 // NotePing records the arrival of a periodic ping. Each ping makes the follower catch up.

@@ -105,8 +105,8 @@ func (f *fleet) resize(followers int) {
 	synctest.Wait()
 }
 
-// beyond returns the first follower's notification channel for entries after index.
-func (f *fleet) beyond(index uint64) <-chan struct{} {
+// changedAfter returns the first follower's notification channel for entries after index.
+func (f *fleet) changedAfter(index uint64) <-chan struct{} {
 	due, _ := f.followers[0].ChangedAfter(index)
 	return due
 }
@@ -115,7 +115,7 @@ func (f *fleet) beyond(index uint64) <-chan struct{} {
 // follower that is waiting for entry 3.
 func (f *fleet) holdEntry() <-chan struct{} {
 	f.log.write(1)
-	due := f.beyond(2)
+	due := f.changedAfter(2)
 	f.log.write(1)
 	return due
 }
@@ -172,12 +172,12 @@ func TestSparseWritesAreNotDelayed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 1000, time.Minute)
 		for index := uint64(1); index < 5; index++ {
-			due := f.beyond(index)
+			due := f.changedAfter(index)
 			f.log.write(1)
 			wantWait(t, "a write", due, 0)
 			sleep(maxInterval + ms)
 		}
-		wantWait(t, "no write", f.beyond(5), never)
+		wantWait(t, "no write", f.changedAfter(5), never)
 	})
 }
 
@@ -189,7 +189,7 @@ func TestSteadyWritesHaveOneRoundPerInterval(t *testing.T) {
 		began := time.Now()
 		var follower sync.WaitGroup
 		follower.Go(func() {
-			for index := uint64(1); waitFor(f.beyond(index)) != never; {
+			for index := uint64(1); waitFor(f.changedAfter(index)) != never; {
 				rounds = append(rounds, time.Since(began))
 				newest, _ := f.log.Changes(consent.Revision{}, 0, nil)
 				index = newest.To.Index
@@ -212,7 +212,7 @@ func TestFollowerBehindARoundDoesNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 1000, time.Minute)
 		f.holdEntry()
-		wantWait(t, "a follower that missed the round", f.beyond(1), 0)
+		wantWait(t, "a follower that missed the round", f.changedAfter(1), 0)
 	})
 }
 
@@ -223,7 +223,7 @@ func TestFullBatchBeginsARound(t *testing.T) {
 		f.log.write(MaxBatch - 1)
 		wantWait(t, "a full batch", due, 0)
 
-		due = f.beyond(4)
+		due = f.changedAfter(4)
 		f.log.write(MaxBatch - 1)
 		wantWait(t, "less than a batch", due, maxInterval)
 	})
@@ -239,7 +239,7 @@ func TestRestoreBeginsARound(t *testing.T) {
 		})
 		wantWait(t, "a restore", due, 0)
 
-		due = f.beyond(4)
+		due = f.changedAfter(4)
 		f.log.write(1)
 		wantWait(t, "a write in the new epoch", due, maxInterval)
 	})
@@ -251,7 +251,7 @@ func TestClosedLogWakesFollowers(t *testing.T) {
 	for _, bound := range []time.Duration{time.Minute, 0} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFleet(t, 1000, bound)
-			due := f.beyond(1)
+			due := f.changedAfter(1)
 			f.log.update(func() { f.log.closed = true })
 			wantWait(t, "a closed log", due, 0)
 		})
@@ -265,14 +265,14 @@ func TestGroupShrinksAndGrows(t *testing.T) {
 		f.resize(MaxDirect)
 		wantWait(t, "a held write after most followers left", due, 0)
 
-		due = f.beyond(3)
+		due = f.changedAfter(3)
 		f.resize(1000)
 		f.log.write(1)
 		wantWait(t, "a follower that began to wait in a small group", due, 0)
 
 		sleep(time.Second)
 		f.log.write(1)
-		due = f.beyond(5)
+		due = f.changedAfter(5)
 		f.log.write(1)
 		wantWait(t, "a second write in the large group", due, maxInterval)
 	})

@@ -35,7 +35,7 @@ func newPolicyTemplateCommand(c *cli.Context) *cobra.Command {
 		Use:   "template",
 		Short: "Print a starter policy for a use case or a set of countries",
 		Long: `Print a starter policy. Use --for to get a minimal, consent-based policy for a
-common use case. --for quickstart prints the policy that the manual's examples use, with the
+common use case. --for quickstart prints the policy of the manual's quickstart, with the
 permissions recommendations/web and statistics.
 
 Use --country to get a policy whose comments summarize what each country's advertising law allows,
