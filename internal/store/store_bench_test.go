@@ -6,7 +6,6 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
@@ -91,20 +90,22 @@ func openDecidable(tb testing.TB, n int) (*Store, *policy.Permission) {
 			m.Put(nthKey(uint64(i)), record)
 		}
 	}
-	names := f.store.Head().Tenants[testTenant].Names
-	p := policy.Permission{
-		Name: benchPermissions[0], Purpose: "newsletter", Channel: "email", Kind: event.KindEmail,
-		Bases:           []consent.Basis{consent.BasisConsent},
-		DirectMarketing: true, ProofRequired: true, NoticeCurrent: 3, NoticeMin: 2,
-	}
-	id := names.ID(event.PermissionName, p.Name)
-	purpose, channel := names.Parts(id)
-	pol, err := (&policy.Policy{Permissions: []policy.Permission{p}}).BindTo(1,
-		map[string]policy.Binding{p.Name: {ID: id, PurposeID: purpose, ChannelID: channel}})
+
+	// Only a parsed policy has the prepared rules with which a replica decides.
+	parsed, err := rules.ParsePolicy([]byte(`purposes: {newsletter: {channels: {email: },
+  bases: [consent], direct_marketing: true, notice: {current: 3, min_material: 2}}}`))
 	if err != nil {
 		tb.Fatal(err)
 	}
-	return f.store, pol.Permission(p.Name)
+	name, names := benchPermissions[0], f.store.Head().Tenants[testTenant].Names
+	id := names.ID(event.PermissionName, name)
+	purpose, channel := names.Parts(id)
+	bound, err := parsed.BindTo(1,
+		map[string]policy.Binding{name: {ID: id, PurposeID: purpose, ChannelID: channel}})
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return f.store, bound.Permission(name)
 }
 
 // BenchmarkParallelRecord measures contention between concurrent record lookups.
