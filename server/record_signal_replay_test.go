@@ -178,22 +178,22 @@ func TestReplayedSignals(t *testing.T) {
 		}
 		b.signal("model", stringOf(agreed, agreedAt), never)
 		stored := firstEvent("model").GetEvent()
-		stored.Subject, stored.Terms = "ben", nil
+		stored.Subject, stored.Terms = "fritz", nil
 		b.send(stored)
-		if !b.allows("ben") {
+		if !b.allows("fritz") {
 			t.Fatal("Check() after the consent = DENY, want ALLOW")
 		}
 
-		retraction := eventOf("ben", consentv1.EventKind_EVENT_KIND_RETRACTED)
+		retraction := eventOf("fritz", consentv1.EventKind_EVENT_KIND_RETRACTED)
 		retraction.Retraction = &consentv1.Retraction{
-			Revision: firstEvent("ben").GetRevision(), Reason: "a test", Author: "dpo",
+			Revision: firstEvent("fritz").GetRevision(), Reason: "a test", Author: "dpo",
 		}
 		b.send(retraction)
-		b.signal("ben", stringOf(agreed, agreedAt), never)
-		if b.allows("ben") {
+		b.signal("fritz", stringOf(agreed, agreedAt), never)
+		if b.allows("fritz") {
 			t.Error("Check() after the retraction and a replay = ALLOW, want DENY")
 		}
-		if got := b.historyLength("ben"); got != 2 {
+		if got := b.historyLength("fritz"); got != 2 {
 			t.Errorf("history length = %d, want 2, because the replay is no new event", got)
 		}
 	})
