@@ -290,7 +290,7 @@ func (s *statusServer) StreamCheck(
 		s.asked.Add(1)
 		err = stream.Send(&consentv1.StreamCheckResponse{
 			CorrelationId: message.GetCorrelationId(),
-			Result:        &consentv1.StreamCheckResponse_Status{Status: s.status.Proto()},
+			Status:        s.status.Proto(),
 		})
 		if err != nil {
 			return err

@@ -132,7 +132,7 @@ func (s *checkStream) answerOrDefer(question *wire.StreamQuestion) {
 	answer := s.answers.Add(question.ID, resultCount(&question.Check))
 	held, err := s.admit(question)
 	if err != nil {
-		s.setError(answer, err)
+		s.setError(answer, &question.Check, err)
 		return
 	}
 
@@ -145,7 +145,7 @@ func (s *checkStream) answerOrDefer(question *wire.StreamQuestion) {
 		err = rpcerror.ErrOverloaded
 	}
 	held.Release()
-	s.setError(answer, err)
+	s.setError(answer, &question.Check, err)
 }
 
 // tryDefer queues a check to be answered asynchronously, along with the capacity reserved for it.
@@ -171,12 +171,22 @@ func (s *checkStream) tryDefer(
 	return true
 }
 
-// setError replaces the result with err's status. It does nothing if err is nil.
-func (s *checkStream) setError(answer *wire.Answer, err error) {
-	if err != nil {
-		failure := s.service.statuses.ofItem(s.stream.Context(), err)
-		*answer = wire.Answer{ID: answer.ID, Status: failure}
+// setError marks a check as failed, unless err is nil. Like a batch, it adds a failed result for
+// each permission, because a test that all results are ALLOW would pass on the empty list.
+func (s *checkStream) setError(answer *wire.Answer, q *wire.Question, err error) {
+	if err == nil {
+		return
 	}
+
+	failure := s.service.statuses.ofItem(s.stream.Context(), err)
+	results := make([]wire.Result, max(1, resultCount(q)))
+	for i := range results {
+		results[i].Status = failure
+		if i < resultCount(q) {
+			results[i].Permission = q.Permissions[i]
+		}
+	}
+	*answer = wire.Answer{ID: answer.ID, Check: wire.Reply{Results: results}, Status: failure}
 }
 
 func (s *checkStream) send(message any) error {

@@ -99,7 +99,7 @@ func (s *checkStream) answerMisses(group *missGroup) {
 			continue
 		}
 		question.held.Release()
-		s.setError(answer, err)
+		s.setError(answer, &question.Check, err)
 	}
 
 	if n := len(group.answers.List); n > 0 {
@@ -116,7 +116,7 @@ func (s *checkStream) answerBlocking(question *deferredQuestion) {
 	if proxied, ok := response.(*consentv1.CheckResponse); ok && err == nil {
 		s.sendDeferred(&consentv1.StreamCheckResponse{
 			CorrelationId: question.ID,
-			Result:        &consentv1.StreamCheckResponse_Check{Check: proxied},
+			Check:         proxied,
 		}, 1)
 		return
 	}
@@ -125,7 +125,7 @@ func (s *checkStream) answerBlocking(question *deferredQuestion) {
 	if own, ok := response.(*wire.Reply); ok {
 		answer.Check = *own
 	}
-	s.setError(&answer, err)
+	s.setError(&answer, &question.Check, err)
 	s.sendDeferred(&wire.Answers{List: []wire.Answer{answer}}, 1)
 }
 

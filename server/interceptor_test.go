@@ -89,6 +89,19 @@ func everyCall(
 			})
 			return err
 		},
+		"RecordForm": func(ctx context.Context) error {
+			_, err := r.records.RecordForm(ctx, &consentv1.RecordFormRequest{
+				Tenant: tenant, Subject: subject, Refused: []string{permission},
+				SubmittedAt: ago(1000 * time.Hour), // before the consents of the other calls
+				Evidence: &consentv1.Evidence{
+					Method: consentv1.Method_METHOD_WEB_FORM, Source: "settings", Reference: "f/1",
+				},
+			})
+			if reason := errorReason(err); reason == "NO_EFFECT" || reason == "UNCOVERED" {
+				return nil // the form is recorded
+			}
+			return err
+		},
 		"RecordUses": func(ctx context.Context) error {
 			_, err := r.records.RecordUses(ctx, &consentv1.RecordUsesRequest{
 				Tenant: tenant, Permission: permission, Subjects: list,
@@ -353,6 +366,7 @@ var backendCalls = map[string][]string{
 	"Explain":            {"View", "Record", "History"},
 	"WriteEvents":        {"View", "Write"},
 	"WriteEvents to try": {"View", "Preview"},
+	"RecordForm":         {"View", "Write", "Record"},
 	"RecordUses":         {"View", "Write"},
 	"RecordSignal":       {"View", "History", "Write"},
 	"ImportEvents":       {"View", "Write"},

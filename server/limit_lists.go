@@ -118,6 +118,9 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	"consent.v1.Scope.purposes":              scopeLimit,
 	"consent.v1.Scope.channels":              scopeLimit,
 
+	"consent.v1.RecordFormRequest.granted": sanityLimit,
+	"consent.v1.RecordFormRequest.refused": sanityLimit,
+
 	"consent.v1.CountRecordsRequest.subjects": {
 		Each:   maxCountedIDs,
 		Slack:  callSlack,

@@ -25,6 +25,10 @@ func IsHiddenDevice(id string) bool {
 	return found != "" && slices.Contains(hiddenDeviceForms, strings.ToLower(found))
 }
 
+// IsUnset reports whether an id comes from an unset variable. Checks reject such an id, so its
+// opt-out applies to nobody. A device that hides its advertising id isn't the sender's mistake.
+func IsUnset(id string) bool { return Placeholder(id) != "" && !IsHiddenDevice(id) }
+
 // Placeholder returns the placeholder in an id, such as "undefined", or "". It may have a prefix,
 // as in customer-undefined, or be URL-encoded. Some placeholders are also surnames, so they match
 // after a prefix only where a name is implausible: user:null and customer-null match, but

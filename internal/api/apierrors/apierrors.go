@@ -129,6 +129,8 @@ var Table = []Error{
 	{consentv1.ErrorReason_UPGRADE_REPLICAS, failedPrecondition, consent.ErrUpgrade, Question},
 	{consentv1.ErrorReason_UNKNOWN_IMPORT, notFound, consent.ErrUnknownImport, 0},
 	{consentv1.ErrorReason_IMPORT_UNDONE, failedPrecondition, consent.ErrImportUndone, 0},
+	{consentv1.ErrorReason_UNCOVERED, notFound, ErrUncovered, 0},
+	{consentv1.ErrorReason_NO_EFFECT, failedPrecondition, ErrNoEffect, 0},
 	{consentv1.ErrorReason_UNKNOWN_PERMISSION, notFound, ErrUnknownPermission, 0},
 	{consentv1.ErrorReason_UNKNOWN_TENANT, notFound, consent.ErrUnknownTenant, 0},
 	{consentv1.ErrorReason_UNKNOWN_VERSION, notFound, consent.ErrUnknownVersion, 0},
@@ -187,6 +189,12 @@ var (
 	// ErrSlowReader disconnects a near cache that doesn't keep up with the changes.
 	ErrSlowReader = WithText(ErrUnreachable, "the watcher was too slow, and was "+
 		"disconnected: resume from the last position")
+)
+
+// Errors of calls that have recorded their events.
+var (
+	ErrUncovered = WithText(ErrUnknownPermission, "recorded, but an opt-out applies to nothing")
+	ErrNoEffect  = errors.New("the consent has no effect")
 )
 
 // Of returns the first Table entry that matches err according to errors.Is, or nil.

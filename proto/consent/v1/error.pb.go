@@ -125,6 +125,10 @@ const (
 	// The id has too many events to reevaluate. The limit is 100,000 for a retraction, and for an
 	// out-of-order event that could allow something. It is 10,000 for a past answer.
 	ErrorReason_HISTORY_TOO_LONG ErrorReason = 63
+	// An opt-out is recorded, but under a name that the policy lacks, or under a placeholder id.
+	ErrorReason_UNCOVERED ErrorReason = 64
+	// A form is recorded, but one of its choices isn't in effect.
+	ErrorReason_NO_EFFECT ErrorReason = 65
 )
 
 // Enum value maps for ErrorReason.
@@ -174,6 +178,8 @@ var (
 		61: "FOREIGN_SITE",
 		62: "PAST_UNKNOWN",
 		63: "HISTORY_TOO_LONG",
+		64: "UNCOVERED",
+		65: "NO_EFFECT",
 	}
 	ErrorReason_value = map[string]int32{
 		"ERROR_REASON_UNSPECIFIED": 0,
@@ -220,6 +226,8 @@ var (
 		"FOREIGN_SITE":             61,
 		"PAST_UNKNOWN":             62,
 		"HISTORY_TOO_LONG":         63,
+		"UNCOVERED":                64,
+		"NO_EFFECT":                65,
 	}
 )
 
@@ -255,7 +263,7 @@ var File_consent_v1_error_proto protoreflect.FileDescriptor
 const file_consent_v1_error_proto_rawDesc = "" +
 	"\n" +
 	"\x16consent/v1/error.proto\x12\n" +
-	"consent.v1*\x95\a\n" +
+	"consent.v1*\xb3\a\n" +
 	"\vErrorReason\x12\x1c\n" +
 	"\x18ERROR_REASON_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vNOT_WRITTEN\x10\x01\x12\x13\n" +
@@ -302,7 +310,9 @@ const file_consent_v1_error_proto_rawDesc = "" +
 	"\bNOT_JSON\x10<\x12\x10\n" +
 	"\fFOREIGN_SITE\x10=\x12\x10\n" +
 	"\fPAST_UNKNOWN\x10>\x12\x14\n" +
-	"\x10HISTORY_TOO_LONG\x10?\"\x04\b\n" +
+	"\x10HISTORY_TOO_LONG\x10?\x12\r\n" +
+	"\tUNCOVERED\x10@\x12\r\n" +
+	"\tNO_EFFECT\x10A\"\x04\b\n" +
 	"\x10\n" +
 	"\"\x04\b\v\x10\v\"\x04\b\r\x10\r\"\x04\b\x0e\x10\x0e\"\x04\b \x10 \"\x04\b!\x10!\"\x04\b#\x10#\"\x04\b$\x10$BR\n" +
 	"\x15io.github.consentd.v1P\x01Z7github.com/consentd/consentd/proto/consent/v1;consentv1b\x06proto3"

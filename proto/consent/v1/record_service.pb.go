@@ -81,6 +81,66 @@ func (WaitFor) EnumDescriptor() ([]byte, []int) {
 	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{0}
 }
 
+// ChoiceProblem says why a recorded choice isn't in effect.
+type ChoiceProblem int32
+
+const (
+	ChoiceProblem_CHOICE_PROBLEM_UNSPECIFIED ChoiceProblem = 0
+	// The permission is denied despite the consent, for example because of a later opt-out.
+	ChoiceProblem_CHOICE_PROBLEM_STILL_DENIED ChoiceProblem = 1
+	// The person has consented since the opt-out.
+	ChoiceProblem_CHOICE_PROBLEM_LATER_CONSENT ChoiceProblem = 2
+	// The opt-out equals a retracted event. If it is real, send it again with a new source.
+	ChoiceProblem_CHOICE_PROBLEM_RETRACTED ChoiceProblem = 3
+	// The permission is allowed on a basis that an opt-out doesn't end, such as a contract.
+	ChoiceProblem_CHOICE_PROBLEM_OTHER_BASIS ChoiceProblem = 4
+)
+
+// Enum value maps for ChoiceProblem.
+var (
+	ChoiceProblem_name = map[int32]string{
+		0: "CHOICE_PROBLEM_UNSPECIFIED",
+		1: "CHOICE_PROBLEM_STILL_DENIED",
+		2: "CHOICE_PROBLEM_LATER_CONSENT",
+		3: "CHOICE_PROBLEM_RETRACTED",
+		4: "CHOICE_PROBLEM_OTHER_BASIS",
+	}
+	ChoiceProblem_value = map[string]int32{
+		"CHOICE_PROBLEM_UNSPECIFIED":   0,
+		"CHOICE_PROBLEM_STILL_DENIED":  1,
+		"CHOICE_PROBLEM_LATER_CONSENT": 2,
+		"CHOICE_PROBLEM_RETRACTED":     3,
+		"CHOICE_PROBLEM_OTHER_BASIS":   4,
+	}
+)
+
+func (x ChoiceProblem) Enum() *ChoiceProblem {
+	p := new(ChoiceProblem)
+	*p = x
+	return p
+}
+
+func (x ChoiceProblem) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ChoiceProblem) Descriptor() protoreflect.EnumDescriptor {
+	return file_consent_v1_record_service_proto_enumTypes[1].Descriptor()
+}
+
+func (ChoiceProblem) Type() protoreflect.EnumType {
+	return &file_consent_v1_record_service_proto_enumTypes[1]
+}
+
+func (x ChoiceProblem) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ChoiceProblem.Descriptor instead.
+func (ChoiceProblem) EnumDescriptor() ([]byte, []int) {
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{1}
+}
+
 // PermissionState is the recorded state of a consent. Expiry isn't a state, because it is computed
 // for each check. The names come from the W3C Data Privacy Vocabulary.
 type PermissionState int32
@@ -125,11 +185,11 @@ func (x PermissionState) String() string {
 }
 
 func (PermissionState) Descriptor() protoreflect.EnumDescriptor {
-	return file_consent_v1_record_service_proto_enumTypes[1].Descriptor()
+	return file_consent_v1_record_service_proto_enumTypes[2].Descriptor()
 }
 
 func (PermissionState) Type() protoreflect.EnumType {
-	return &file_consent_v1_record_service_proto_enumTypes[1]
+	return &file_consent_v1_record_service_proto_enumTypes[2]
 }
 
 func (x PermissionState) Number() protoreflect.EnumNumber {
@@ -138,7 +198,7 @@ func (x PermissionState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PermissionState.Descriptor instead.
 func (PermissionState) EnumDescriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{1}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{2}
 }
 
 type WriteEventsRequest struct {
@@ -405,6 +465,241 @@ func (x *WriteEventsResponse) GetStillRetracted() []*StillRetracted {
 	return nil
 }
 
+type RecordFormRequest struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Tenant  string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Subject string                 `protobuf:"bytes,2,opt,name=subject,proto3" json:"subject,omitempty"`
+	// The permissions to which the person consented.
+	Granted []string `protobuf:"bytes,3,rep,name=granted,proto3" json:"granted,omitempty"`
+	// The permissions that the person refused. A permission in both lists is refused.
+	Refused []string `protobuf:"bytes,4,rep,name=refused,proto3" json:"refused,omitempty"`
+	// When the person submitted the form. Send the same time in every retry.
+	SubmittedAt *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=submitted_at,json=submittedAt,proto3" json:"submitted_at,omitempty"`
+	// The method, the source, and a reference that only this submission has.
+	Evidence      *Evidence `protobuf:"bytes,6,opt,name=evidence,proto3" json:"evidence,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordFormRequest) Reset() {
+	*x = RecordFormRequest{}
+	mi := &file_consent_v1_record_service_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordFormRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordFormRequest) ProtoMessage() {}
+
+func (x *RecordFormRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_consent_v1_record_service_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordFormRequest.ProtoReflect.Descriptor instead.
+func (*RecordFormRequest) Descriptor() ([]byte, []int) {
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RecordFormRequest) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *RecordFormRequest) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *RecordFormRequest) GetGranted() []string {
+	if x != nil {
+		return x.Granted
+	}
+	return nil
+}
+
+func (x *RecordFormRequest) GetRefused() []string {
+	if x != nil {
+		return x.Refused
+	}
+	return nil
+}
+
+func (x *RecordFormRequest) GetSubmittedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SubmittedAt
+	}
+	return nil
+}
+
+func (x *RecordFormRequest) GetEvidence() *Evidence {
+	if x != nil {
+		return x.Evidence
+	}
+	return nil
+}
+
+// RecordFormResponse is also a detail of the call's errors. An error without it, such as one from
+// a proxy, means the same as the zero value: keep the form, and send it again.
+type RecordFormResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Pass it as at_least to read your own write. Empty if nothing is known to be recorded.
+	Revision string `protobuf:"bytes,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	// The cluster's time of the write.
+	Stamp *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=stamp,proto3" json:"stamp,omitempty"`
+	// Every opt-out is recorded for the person, under a name in the policy. It is also true for a
+	// form without opt-outs.
+	OptOutsRecorded bool `protobuf:"varint,3,opt,name=opt_outs_recorded,json=optOutsRecorded,proto3" json:"opt_outs_recorded,omitempty"`
+	// No retry can change the outcome. Either the opt-outs are recorded, or the id is a placeholder
+	// such as "undefined", which belongs to nobody.
+	IsFinal bool `protobuf:"varint,4,opt,name=is_final,json=isFinal,proto3" json:"is_final,omitempty"`
+	// Only in an error: up to 10 recorded choices that aren't in effect, starting with the consents.
+	Ineffective []*IneffectiveChoice `protobuf:"bytes,5,rep,name=ineffective,proto3" json:"ineffective,omitempty"`
+	// Only on success: the granted permissions that allow nothing until the person confirms them.
+	AwaitingConfirmation []string `protobuf:"bytes,6,rep,name=awaiting_confirmation,json=awaitingConfirmation,proto3" json:"awaiting_confirmation,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
+}
+
+func (x *RecordFormResponse) Reset() {
+	*x = RecordFormResponse{}
+	mi := &file_consent_v1_record_service_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordFormResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordFormResponse) ProtoMessage() {}
+
+func (x *RecordFormResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_consent_v1_record_service_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordFormResponse.ProtoReflect.Descriptor instead.
+func (*RecordFormResponse) Descriptor() ([]byte, []int) {
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *RecordFormResponse) GetRevision() string {
+	if x != nil {
+		return x.Revision
+	}
+	return ""
+}
+
+func (x *RecordFormResponse) GetStamp() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Stamp
+	}
+	return nil
+}
+
+func (x *RecordFormResponse) GetOptOutsRecorded() bool {
+	if x != nil {
+		return x.OptOutsRecorded
+	}
+	return false
+}
+
+func (x *RecordFormResponse) GetIsFinal() bool {
+	if x != nil {
+		return x.IsFinal
+	}
+	return false
+}
+
+func (x *RecordFormResponse) GetIneffective() []*IneffectiveChoice {
+	if x != nil {
+		return x.Ineffective
+	}
+	return nil
+}
+
+func (x *RecordFormResponse) GetAwaitingConfirmation() []string {
+	if x != nil {
+		return x.AwaitingConfirmation
+	}
+	return nil
+}
+
+// IneffectiveChoice is a choice of a form that is recorded, but not in effect.
+type IneffectiveChoice struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Permission    string                 `protobuf:"bytes,1,opt,name=permission,proto3" json:"permission,omitempty"`
+	Problem       ChoiceProblem          `protobuf:"varint,2,opt,name=problem,proto3,enum=consent.v1.ChoiceProblem" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IneffectiveChoice) Reset() {
+	*x = IneffectiveChoice{}
+	mi := &file_consent_v1_record_service_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IneffectiveChoice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IneffectiveChoice) ProtoMessage() {}
+
+func (x *IneffectiveChoice) ProtoReflect() protoreflect.Message {
+	mi := &file_consent_v1_record_service_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IneffectiveChoice.ProtoReflect.Descriptor instead.
+func (*IneffectiveChoice) Descriptor() ([]byte, []int) {
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *IneffectiveChoice) GetPermission() string {
+	if x != nil {
+		return x.Permission
+	}
+	return ""
+}
+
+func (x *IneffectiveChoice) GetProblem() ChoiceProblem {
+	if x != nil {
+		return x.Problem
+	}
+	return ChoiceProblem_CHOICE_PROBLEM_UNSPECIFIED
+}
+
 // Comparison holds the answers before and after a write.
 type Comparison struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -420,7 +715,7 @@ type Comparison struct {
 
 func (x *Comparison) Reset() {
 	*x = Comparison{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[2]
+	mi := &file_consent_v1_record_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -432,7 +727,7 @@ func (x *Comparison) String() string {
 func (*Comparison) ProtoMessage() {}
 
 func (x *Comparison) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[2]
+	mi := &file_consent_v1_record_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -445,7 +740,7 @@ func (x *Comparison) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Comparison.ProtoReflect.Descriptor instead.
 func (*Comparison) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{2}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Comparison) GetSubjects() []*ComparedSubject {
@@ -486,7 +781,7 @@ type ComparedSubject struct {
 
 func (x *ComparedSubject) Reset() {
 	*x = ComparedSubject{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[3]
+	mi := &file_consent_v1_record_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -498,7 +793,7 @@ func (x *ComparedSubject) String() string {
 func (*ComparedSubject) ProtoMessage() {}
 
 func (x *ComparedSubject) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[3]
+	mi := &file_consent_v1_record_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -511,7 +806,7 @@ func (x *ComparedSubject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedSubject.ProtoReflect.Descriptor instead.
 func (*ComparedSubject) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{3}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ComparedSubject) GetSubject() string {
@@ -565,7 +860,7 @@ type ComparedAnswer struct {
 
 func (x *ComparedAnswer) Reset() {
 	*x = ComparedAnswer{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[4]
+	mi := &file_consent_v1_record_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -577,7 +872,7 @@ func (x *ComparedAnswer) String() string {
 func (*ComparedAnswer) ProtoMessage() {}
 
 func (x *ComparedAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[4]
+	mi := &file_consent_v1_record_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -590,7 +885,7 @@ func (x *ComparedAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedAnswer.ProtoReflect.Descriptor instead.
 func (*ComparedAnswer) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{4}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ComparedAnswer) GetPermission() string {
@@ -662,7 +957,7 @@ type ComparedCheck struct {
 
 func (x *ComparedCheck) Reset() {
 	*x = ComparedCheck{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[5]
+	mi := &file_consent_v1_record_service_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -674,7 +969,7 @@ func (x *ComparedCheck) String() string {
 func (*ComparedCheck) ProtoMessage() {}
 
 func (x *ComparedCheck) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[5]
+	mi := &file_consent_v1_record_service_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -687,7 +982,7 @@ func (x *ComparedCheck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ComparedCheck.ProtoReflect.Descriptor instead.
 func (*ComparedCheck) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{5}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ComparedCheck) GetSubjectType() SubjectType {
@@ -731,7 +1026,7 @@ type LaterConsent struct {
 
 func (x *LaterConsent) Reset() {
 	*x = LaterConsent{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[6]
+	mi := &file_consent_v1_record_service_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -743,7 +1038,7 @@ func (x *LaterConsent) String() string {
 func (*LaterConsent) ProtoMessage() {}
 
 func (x *LaterConsent) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[6]
+	mi := &file_consent_v1_record_service_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -756,7 +1051,7 @@ func (x *LaterConsent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaterConsent.ProtoReflect.Descriptor instead.
 func (*LaterConsent) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{6}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LaterConsent) GetEvent() uint32 {
@@ -795,7 +1090,7 @@ type StillRetracted struct {
 
 func (x *StillRetracted) Reset() {
 	*x = StillRetracted{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[7]
+	mi := &file_consent_v1_record_service_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -807,7 +1102,7 @@ func (x *StillRetracted) String() string {
 func (*StillRetracted) ProtoMessage() {}
 
 func (x *StillRetracted) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[7]
+	mi := &file_consent_v1_record_service_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -820,7 +1115,7 @@ func (x *StillRetracted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StillRetracted.ProtoReflect.Descriptor instead.
 func (*StillRetracted) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{7}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StillRetracted) GetEvent() uint32 {
@@ -857,7 +1152,7 @@ type UncoveredName struct {
 
 func (x *UncoveredName) Reset() {
 	*x = UncoveredName{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[8]
+	mi := &file_consent_v1_record_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -869,7 +1164,7 @@ func (x *UncoveredName) String() string {
 func (*UncoveredName) ProtoMessage() {}
 
 func (x *UncoveredName) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[8]
+	mi := &file_consent_v1_record_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -882,7 +1177,7 @@ func (x *UncoveredName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UncoveredName.ProtoReflect.Descriptor instead.
 func (*UncoveredName) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{8}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *UncoveredName) GetKind() string {
@@ -930,7 +1225,7 @@ type RecordUsesRequest struct {
 
 func (x *RecordUsesRequest) Reset() {
 	*x = RecordUsesRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[9]
+	mi := &file_consent_v1_record_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -942,7 +1237,7 @@ func (x *RecordUsesRequest) String() string {
 func (*RecordUsesRequest) ProtoMessage() {}
 
 func (x *RecordUsesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[9]
+	mi := &file_consent_v1_record_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -955,7 +1250,7 @@ func (x *RecordUsesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordUsesRequest.ProtoReflect.Descriptor instead.
 func (*RecordUsesRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{9}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RecordUsesRequest) GetTenant() string {
@@ -1016,7 +1311,7 @@ type RecordUsesResponse struct {
 
 func (x *RecordUsesResponse) Reset() {
 	*x = RecordUsesResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[10]
+	mi := &file_consent_v1_record_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1028,7 +1323,7 @@ func (x *RecordUsesResponse) String() string {
 func (*RecordUsesResponse) ProtoMessage() {}
 
 func (x *RecordUsesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[10]
+	mi := &file_consent_v1_record_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1041,7 +1336,7 @@ func (x *RecordUsesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordUsesResponse.ProtoReflect.Descriptor instead.
 func (*RecordUsesResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{10}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RecordUsesResponse) GetRevision() string {
@@ -1110,7 +1405,7 @@ type RecordSignalRequest struct {
 
 func (x *RecordSignalRequest) Reset() {
 	*x = RecordSignalRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[11]
+	mi := &file_consent_v1_record_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1122,7 +1417,7 @@ func (x *RecordSignalRequest) String() string {
 func (*RecordSignalRequest) ProtoMessage() {}
 
 func (x *RecordSignalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[11]
+	mi := &file_consent_v1_record_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1135,7 +1430,7 @@ func (x *RecordSignalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordSignalRequest.ProtoReflect.Descriptor instead.
 func (*RecordSignalRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{11}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RecordSignalRequest) GetTenant() string {
@@ -1202,7 +1497,7 @@ type RecordedSignal struct {
 
 func (x *RecordedSignal) Reset() {
 	*x = RecordedSignal{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[12]
+	mi := &file_consent_v1_record_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1214,7 +1509,7 @@ func (x *RecordedSignal) String() string {
 func (*RecordedSignal) ProtoMessage() {}
 
 func (x *RecordedSignal) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[12]
+	mi := &file_consent_v1_record_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1227,7 +1522,7 @@ func (x *RecordedSignal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedSignal.ProtoReflect.Descriptor instead.
 func (*RecordedSignal) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{12}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RecordedSignal) GetPermission() string {
@@ -1276,7 +1571,7 @@ type RecordSignalResponse struct {
 
 func (x *RecordSignalResponse) Reset() {
 	*x = RecordSignalResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[13]
+	mi := &file_consent_v1_record_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1288,7 +1583,7 @@ func (x *RecordSignalResponse) String() string {
 func (*RecordSignalResponse) ProtoMessage() {}
 
 func (x *RecordSignalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[13]
+	mi := &file_consent_v1_record_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1301,7 +1596,7 @@ func (x *RecordSignalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordSignalResponse.ProtoReflect.Descriptor instead.
 func (*RecordSignalResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{13}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RecordSignalResponse) GetRevision() string {
@@ -1373,7 +1668,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[14]
+	mi := &file_consent_v1_record_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1385,7 +1680,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[14]
+	mi := &file_consent_v1_record_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1398,7 +1693,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{14}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Import) GetTenant() string {
@@ -1442,7 +1737,7 @@ type ImportRow struct {
 
 func (x *ImportRow) Reset() {
 	*x = ImportRow{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[15]
+	mi := &file_consent_v1_record_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1454,7 +1749,7 @@ func (x *ImportRow) String() string {
 func (*ImportRow) ProtoMessage() {}
 
 func (x *ImportRow) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[15]
+	mi := &file_consent_v1_record_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1467,7 +1762,7 @@ func (x *ImportRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRow.ProtoReflect.Descriptor instead.
 func (*ImportRow) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{15}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ImportRow) GetRow() uint64 {
@@ -1494,7 +1789,7 @@ type ImportRows struct {
 
 func (x *ImportRows) Reset() {
 	*x = ImportRows{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[16]
+	mi := &file_consent_v1_record_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1506,7 +1801,7 @@ func (x *ImportRows) String() string {
 func (*ImportRows) ProtoMessage() {}
 
 func (x *ImportRows) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[16]
+	mi := &file_consent_v1_record_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1519,7 +1814,7 @@ func (x *ImportRows) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRows.ProtoReflect.Descriptor instead.
 func (*ImportRows) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{16}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ImportRows) GetRows() []*ImportRow {
@@ -1542,7 +1837,7 @@ type ImportEventsRequest struct {
 
 func (x *ImportEventsRequest) Reset() {
 	*x = ImportEventsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[17]
+	mi := &file_consent_v1_record_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1554,7 +1849,7 @@ func (x *ImportEventsRequest) String() string {
 func (*ImportEventsRequest) ProtoMessage() {}
 
 func (x *ImportEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[17]
+	mi := &file_consent_v1_record_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1567,7 +1862,7 @@ func (x *ImportEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportEventsRequest.ProtoReflect.Descriptor instead.
 func (*ImportEventsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{17}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ImportEventsRequest) GetMessage() isImportEventsRequest_Message {
@@ -1629,7 +1924,7 @@ type ImportRowResult struct {
 
 func (x *ImportRowResult) Reset() {
 	*x = ImportRowResult{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[18]
+	mi := &file_consent_v1_record_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1641,7 +1936,7 @@ func (x *ImportRowResult) String() string {
 func (*ImportRowResult) ProtoMessage() {}
 
 func (x *ImportRowResult) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[18]
+	mi := &file_consent_v1_record_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1654,7 +1949,7 @@ func (x *ImportRowResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRowResult.ProtoReflect.Descriptor instead.
 func (*ImportRowResult) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{18}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ImportRowResult) GetRow() uint64 {
@@ -1704,7 +1999,7 @@ type ImportEventsResponse struct {
 
 func (x *ImportEventsResponse) Reset() {
 	*x = ImportEventsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[19]
+	mi := &file_consent_v1_record_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1716,7 +2011,7 @@ func (x *ImportEventsResponse) String() string {
 func (*ImportEventsResponse) ProtoMessage() {}
 
 func (x *ImportEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[19]
+	mi := &file_consent_v1_record_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1729,7 +2024,7 @@ func (x *ImportEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportEventsResponse.ProtoReflect.Descriptor instead.
 func (*ImportEventsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{19}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ImportEventsResponse) GetResults() []*ImportRowResult {
@@ -1776,7 +2071,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[20]
+	mi := &file_consent_v1_record_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1788,7 +2083,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[20]
+	mi := &file_consent_v1_record_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1801,7 +2096,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{20}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *BeginImportRequest) GetTenant() string {
@@ -1821,7 +2116,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[21]
+	mi := &file_consent_v1_record_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1833,7 +2128,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[21]
+	mi := &file_consent_v1_record_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1846,7 +2141,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{21}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BeginImportResponse) GetNumber() uint64 {
@@ -1869,7 +2164,7 @@ type UndoImportRequest struct {
 
 func (x *UndoImportRequest) Reset() {
 	*x = UndoImportRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[22]
+	mi := &file_consent_v1_record_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1881,7 +2176,7 @@ func (x *UndoImportRequest) String() string {
 func (*UndoImportRequest) ProtoMessage() {}
 
 func (x *UndoImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[22]
+	mi := &file_consent_v1_record_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1894,7 +2189,7 @@ func (x *UndoImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoImportRequest.ProtoReflect.Descriptor instead.
 func (*UndoImportRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{22}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *UndoImportRequest) GetTenant() string {
@@ -1944,7 +2239,7 @@ type UndoImportResponse struct {
 
 func (x *UndoImportResponse) Reset() {
 	*x = UndoImportResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[23]
+	mi := &file_consent_v1_record_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1956,7 +2251,7 @@ func (x *UndoImportResponse) String() string {
 func (*UndoImportResponse) ProtoMessage() {}
 
 func (x *UndoImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[23]
+	mi := &file_consent_v1_record_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1969,7 +2264,7 @@ func (x *UndoImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoImportResponse.ProtoReflect.Descriptor instead.
 func (*UndoImportResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{23}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *UndoImportResponse) GetSubjects() uint64 {
@@ -2039,7 +2334,7 @@ type CountRecordsRequest struct {
 
 func (x *CountRecordsRequest) Reset() {
 	*x = CountRecordsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[24]
+	mi := &file_consent_v1_record_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2051,7 +2346,7 @@ func (x *CountRecordsRequest) String() string {
 func (*CountRecordsRequest) ProtoMessage() {}
 
 func (x *CountRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[24]
+	mi := &file_consent_v1_record_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2064,7 +2359,7 @@ func (x *CountRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountRecordsRequest.ProtoReflect.Descriptor instead.
 func (*CountRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{24}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CountRecordsRequest) GetTenant() string {
@@ -2093,7 +2388,7 @@ type CountRecordsResponse struct {
 
 func (x *CountRecordsResponse) Reset() {
 	*x = CountRecordsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[25]
+	mi := &file_consent_v1_record_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2105,7 +2400,7 @@ func (x *CountRecordsResponse) String() string {
 func (*CountRecordsResponse) ProtoMessage() {}
 
 func (x *CountRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[25]
+	mi := &file_consent_v1_record_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2118,7 +2413,7 @@ func (x *CountRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountRecordsResponse.ProtoReflect.Descriptor instead.
 func (*CountRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{25}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CountRecordsResponse) GetWithRecord() uint32 {
@@ -2152,7 +2447,7 @@ type ListImportsRequest struct {
 
 func (x *ListImportsRequest) Reset() {
 	*x = ListImportsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[26]
+	mi := &file_consent_v1_record_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2164,7 +2459,7 @@ func (x *ListImportsRequest) String() string {
 func (*ListImportsRequest) ProtoMessage() {}
 
 func (x *ListImportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[26]
+	mi := &file_consent_v1_record_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2177,7 +2472,7 @@ func (x *ListImportsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImportsRequest.ProtoReflect.Descriptor instead.
 func (*ListImportsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{26}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListImportsRequest) GetTenant() string {
@@ -2237,7 +2532,7 @@ type ListedImport struct {
 
 func (x *ListedImport) Reset() {
 	*x = ListedImport{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[27]
+	mi := &file_consent_v1_record_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2249,7 +2544,7 @@ func (x *ListedImport) String() string {
 func (*ListedImport) ProtoMessage() {}
 
 func (x *ListedImport) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[27]
+	mi := &file_consent_v1_record_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2262,7 +2557,7 @@ func (x *ListedImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedImport.ProtoReflect.Descriptor instead.
 func (*ListedImport) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{27}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListedImport) GetNumber() uint64 {
@@ -2323,7 +2618,7 @@ type ListImportsResponse struct {
 
 func (x *ListImportsResponse) Reset() {
 	*x = ListImportsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[28]
+	mi := &file_consent_v1_record_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2335,7 +2630,7 @@ func (x *ListImportsResponse) String() string {
 func (*ListImportsResponse) ProtoMessage() {}
 
 func (x *ListImportsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[28]
+	mi := &file_consent_v1_record_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2348,7 +2643,7 @@ func (x *ListImportsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImportsResponse.ProtoReflect.Descriptor instead.
 func (*ListImportsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{28}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListImportsResponse) GetImports() []*ListedImport {
@@ -2397,7 +2692,7 @@ type GetRecordRequest struct {
 
 func (x *GetRecordRequest) Reset() {
 	*x = GetRecordRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[29]
+	mi := &file_consent_v1_record_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2409,7 +2704,7 @@ func (x *GetRecordRequest) String() string {
 func (*GetRecordRequest) ProtoMessage() {}
 
 func (x *GetRecordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[29]
+	mi := &file_consent_v1_record_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2422,7 +2717,7 @@ func (x *GetRecordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRecordRequest.ProtoReflect.Descriptor instead.
 func (*GetRecordRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{29}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *GetRecordRequest) GetTenant() string {
@@ -2466,7 +2761,7 @@ type PermissionRecord struct {
 
 func (x *PermissionRecord) Reset() {
 	*x = PermissionRecord{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[30]
+	mi := &file_consent_v1_record_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2478,7 +2773,7 @@ func (x *PermissionRecord) String() string {
 func (*PermissionRecord) ProtoMessage() {}
 
 func (x *PermissionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[30]
+	mi := &file_consent_v1_record_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2491,7 +2786,7 @@ func (x *PermissionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PermissionRecord.ProtoReflect.Descriptor instead.
 func (*PermissionRecord) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{30}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PermissionRecord) GetPermission() string {
@@ -2578,7 +2873,7 @@ type Mark struct {
 
 func (x *Mark) Reset() {
 	*x = Mark{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[31]
+	mi := &file_consent_v1_record_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2590,7 +2885,7 @@ func (x *Mark) String() string {
 func (*Mark) ProtoMessage() {}
 
 func (x *Mark) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[31]
+	mi := &file_consent_v1_record_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2603,7 +2898,7 @@ func (x *Mark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mark.ProtoReflect.Descriptor instead.
 func (*Mark) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{31}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Mark) GetKind() EventKind {
@@ -2662,7 +2957,7 @@ type SubjectRecord struct {
 
 func (x *SubjectRecord) Reset() {
 	*x = SubjectRecord{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[32]
+	mi := &file_consent_v1_record_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2674,7 +2969,7 @@ func (x *SubjectRecord) String() string {
 func (*SubjectRecord) ProtoMessage() {}
 
 func (x *SubjectRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[32]
+	mi := &file_consent_v1_record_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2687,7 +2982,7 @@ func (x *SubjectRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubjectRecord.ProtoReflect.Descriptor instead.
 func (*SubjectRecord) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{32}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SubjectRecord) GetPermissions() []*PermissionRecord {
@@ -2788,7 +3083,7 @@ type GetRecordResponse struct {
 
 func (x *GetRecordResponse) Reset() {
 	*x = GetRecordResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[33]
+	mi := &file_consent_v1_record_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2800,7 +3095,7 @@ func (x *GetRecordResponse) String() string {
 func (*GetRecordResponse) ProtoMessage() {}
 
 func (x *GetRecordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[33]
+	mi := &file_consent_v1_record_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2813,7 +3108,7 @@ func (x *GetRecordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRecordResponse.ProtoReflect.Descriptor instead.
 func (*GetRecordResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{33}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GetRecordResponse) GetRecord() *SubjectRecord {
@@ -2862,7 +3157,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[34]
+	mi := &file_consent_v1_record_service_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2874,7 +3169,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[34]
+	mi := &file_consent_v1_record_service_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2887,7 +3182,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{34}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ListEventsRequest) GetTenant() string {
@@ -2963,7 +3258,7 @@ type RecordedEvent struct {
 
 func (x *RecordedEvent) Reset() {
 	*x = RecordedEvent{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[35]
+	mi := &file_consent_v1_record_service_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2975,7 +3270,7 @@ func (x *RecordedEvent) String() string {
 func (*RecordedEvent) ProtoMessage() {}
 
 func (x *RecordedEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[35]
+	mi := &file_consent_v1_record_service_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2988,7 +3283,7 @@ func (x *RecordedEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedEvent.ProtoReflect.Descriptor instead.
 func (*RecordedEvent) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{35}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RecordedEvent) GetEvent() *Event {
@@ -3080,7 +3375,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[36]
+	mi := &file_consent_v1_record_service_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3092,7 +3387,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[36]
+	mi := &file_consent_v1_record_service_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3105,7 +3400,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{36}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListEventsResponse) GetEvents() []*RecordedEvent {
@@ -3160,7 +3455,26 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\aredated\x18\n" +
 	" \x03(\rB\x03\xe0A\x03R\aredated\x12K\n" +
 	"\x11everywhere_within\x18\v \x01(\v2\x19.google.protobuf.DurationB\x03\xe0A\x03R\x10everywhereWithin\x12H\n" +
-	"\x0fstill_retracted\x18\f \x03(\v2\x1a.consent.v1.StillRetractedB\x03\xe0A\x03R\x0estillRetracted\"\xb5\x01\n" +
+	"\x0fstill_retracted\x18\f \x03(\v2\x1a.consent.v1.StillRetractedB\x03\xe0A\x03R\x0estillRetracted\"\x88\x02\n" +
+	"\x11RecordFormRequest\x12\x1b\n" +
+	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1d\n" +
+	"\asubject\x18\x02 \x01(\tB\x03\xe0A\x02R\asubject\x12\x1d\n" +
+	"\agranted\x18\x03 \x03(\tB\x03\xe0A\x01R\agranted\x12\x1d\n" +
+	"\arefused\x18\x04 \x03(\tB\x03\xe0A\x01R\arefused\x12B\n" +
+	"\fsubmitted_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x02R\vsubmittedAt\x125\n" +
+	"\bevidence\x18\x06 \x01(\v2\x14.consent.v1.EvidenceB\x03\xe0A\x02R\bevidence\"\xbd\x02\n" +
+	"\x12RecordFormResponse\x12\x1f\n" +
+	"\brevision\x18\x01 \x01(\tB\x03\xe0A\x03R\brevision\x125\n" +
+	"\x05stamp\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\x05stamp\x12/\n" +
+	"\x11opt_outs_recorded\x18\x03 \x01(\bB\x03\xe0A\x03R\x0foptOutsRecorded\x12\x1e\n" +
+	"\bis_final\x18\x04 \x01(\bB\x03\xe0A\x03R\aisFinal\x12D\n" +
+	"\vineffective\x18\x05 \x03(\v2\x1d.consent.v1.IneffectiveChoiceB\x03\xe0A\x03R\vineffective\x128\n" +
+	"\x15awaiting_confirmation\x18\x06 \x03(\tB\x03\xe0A\x03R\x14awaitingConfirmation\"r\n" +
+	"\x11IneffectiveChoice\x12#\n" +
+	"\n" +
+	"permission\x18\x01 \x01(\tB\x03\xe0A\x03R\n" +
+	"permission\x128\n" +
+	"\aproblem\x18\x02 \x01(\x0e2\x19.consent.v1.ChoiceProblemB\x03\xe0A\x03R\aproblem\"\xb5\x01\n" +
 	"\n" +
 	"Comparison\x12<\n" +
 	"\bsubjects\x18\x01 \x03(\v2\x1b.consent.v1.ComparedSubjectB\x03\xe0A\x03R\bsubjects\x124\n" +
@@ -3399,17 +3713,25 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\aWaitFor\x12\x18\n" +
 	"\x14WAIT_FOR_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12WAIT_FOR_COMMITTED\x10\x01\x12\x17\n" +
-	"\x13WAIT_FOR_EVERYWHERE\x10\x02*\xcf\x01\n" +
+	"\x13WAIT_FOR_EVERYWHERE\x10\x02*\xb0\x01\n" +
+	"\rChoiceProblem\x12\x1e\n" +
+	"\x1aCHOICE_PROBLEM_UNSPECIFIED\x10\x00\x12\x1f\n" +
+	"\x1bCHOICE_PROBLEM_STILL_DENIED\x10\x01\x12 \n" +
+	"\x1cCHOICE_PROBLEM_LATER_CONSENT\x10\x02\x12\x1c\n" +
+	"\x18CHOICE_PROBLEM_RETRACTED\x10\x03\x12\x1e\n" +
+	"\x1aCHOICE_PROBLEM_OTHER_BASIS\x10\x04*\xcf\x01\n" +
 	"\x0fPermissionState\x12 \n" +
 	"\x1cPERMISSION_STATE_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aPERMISSION_STATE_REQUESTED\x10\x01\x12\x1a\n" +
 	"\x16PERMISSION_STATE_GIVEN\x10\x02\x12\x1c\n" +
 	"\x18PERMISSION_STATE_REFUSED\x10\x03\x12\x1e\n" +
 	"\x1aPERMISSION_STATE_WITHDRAWN\x10\x04\x12 \n" +
-	"\x1cPERMISSION_STATE_INVALIDATED\x10\x052\xa4\b\n" +
+	"\x1cPERMISSION_STATE_INVALIDATED\x10\x052\x87\t\n" +
 	"\rRecordService\x12e\n" +
 	"\vWriteEvents\x12\x1e.consent.v1.WriteEventsRequest\x1a\x1f.consent.v1.WriteEventsResponse\"\x15\x82\xd3\xe4\x93\x02\x0f:\x01*\"\n" +
-	"/v1/events\x12`\n" +
+	"/v1/events\x12a\n" +
+	"\n" +
+	"RecordForm\x12\x1d.consent.v1.RecordFormRequest\x1a\x1e.consent.v1.RecordFormResponse\"\x14\x82\xd3\xe4\x93\x02\x0e:\x01*\"\t/v1/forms\x12`\n" +
 	"\n" +
 	"RecordUses\x12\x1d.consent.v1.RecordUsesRequest\x1a\x1e.consent.v1.RecordUsesResponse\"\x13\x82\xd3\xe4\x93\x02\r:\x01*\"\b/v1/uses\x12i\n" +
 	"\fRecordSignal\x12\x1f.consent.v1.RecordSignalRequest\x1a .consent.v1.RecordSignalResponse\"\x16\x82\xd3\xe4\x93\x02\x10:\x01*\"\v/v1/signals\x12m\n" +
@@ -3437,169 +3759,181 @@ func file_consent_v1_record_service_proto_rawDescGZIP() []byte {
 	return file_consent_v1_record_service_proto_rawDescData
 }
 
-var file_consent_v1_record_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_consent_v1_record_service_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_consent_v1_record_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_consent_v1_record_service_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_consent_v1_record_service_proto_goTypes = []any{
 	(WaitFor)(0),                  // 0: consent.v1.WaitFor
-	(PermissionState)(0),          // 1: consent.v1.PermissionState
-	(*WriteEventsRequest)(nil),    // 2: consent.v1.WriteEventsRequest
-	(*WriteEventsResponse)(nil),   // 3: consent.v1.WriteEventsResponse
-	(*Comparison)(nil),            // 4: consent.v1.Comparison
-	(*ComparedSubject)(nil),       // 5: consent.v1.ComparedSubject
-	(*ComparedAnswer)(nil),        // 6: consent.v1.ComparedAnswer
-	(*ComparedCheck)(nil),         // 7: consent.v1.ComparedCheck
-	(*LaterConsent)(nil),          // 8: consent.v1.LaterConsent
-	(*StillRetracted)(nil),        // 9: consent.v1.StillRetracted
-	(*UncoveredName)(nil),         // 10: consent.v1.UncoveredName
-	(*RecordUsesRequest)(nil),     // 11: consent.v1.RecordUsesRequest
-	(*RecordUsesResponse)(nil),    // 12: consent.v1.RecordUsesResponse
-	(*RecordSignalRequest)(nil),   // 13: consent.v1.RecordSignalRequest
-	(*RecordedSignal)(nil),        // 14: consent.v1.RecordedSignal
-	(*RecordSignalResponse)(nil),  // 15: consent.v1.RecordSignalResponse
-	(*Import)(nil),                // 16: consent.v1.Import
-	(*ImportRow)(nil),             // 17: consent.v1.ImportRow
-	(*ImportRows)(nil),            // 18: consent.v1.ImportRows
-	(*ImportEventsRequest)(nil),   // 19: consent.v1.ImportEventsRequest
-	(*ImportRowResult)(nil),       // 20: consent.v1.ImportRowResult
-	(*ImportEventsResponse)(nil),  // 21: consent.v1.ImportEventsResponse
-	(*BeginImportRequest)(nil),    // 22: consent.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),   // 23: consent.v1.BeginImportResponse
-	(*UndoImportRequest)(nil),     // 24: consent.v1.UndoImportRequest
-	(*UndoImportResponse)(nil),    // 25: consent.v1.UndoImportResponse
-	(*CountRecordsRequest)(nil),   // 26: consent.v1.CountRecordsRequest
-	(*CountRecordsResponse)(nil),  // 27: consent.v1.CountRecordsResponse
-	(*ListImportsRequest)(nil),    // 28: consent.v1.ListImportsRequest
-	(*ListedImport)(nil),          // 29: consent.v1.ListedImport
-	(*ListImportsResponse)(nil),   // 30: consent.v1.ListImportsResponse
-	(*GetRecordRequest)(nil),      // 31: consent.v1.GetRecordRequest
-	(*PermissionRecord)(nil),      // 32: consent.v1.PermissionRecord
-	(*Mark)(nil),                  // 33: consent.v1.Mark
-	(*SubjectRecord)(nil),         // 34: consent.v1.SubjectRecord
-	(*GetRecordResponse)(nil),     // 35: consent.v1.GetRecordResponse
-	(*ListEventsRequest)(nil),     // 36: consent.v1.ListEventsRequest
-	(*RecordedEvent)(nil),         // 37: consent.v1.RecordedEvent
-	(*ListEventsResponse)(nil),    // 38: consent.v1.ListEventsResponse
-	(*Event)(nil),                 // 39: consent.v1.Event
-	(Effect)(0),                   // 40: consent.v1.Effect
-	(*timestamppb.Timestamp)(nil), // 41: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 42: google.protobuf.Duration
-	(*PeopleCount)(nil),           // 43: consent.v1.PeopleCount
-	(*Answer)(nil),                // 44: consent.v1.Answer
-	(SubjectType)(0),              // 45: consent.v1.SubjectType
-	(*SubjectList)(nil),           // 46: consent.v1.SubjectList
-	(*Signals)(nil),               // 47: consent.v1.Signals
-	(EventKind)(0),                // 48: consent.v1.EventKind
-	(*status.Status)(nil),         // 49: google.rpc.Status
-	(*Flip)(nil),                  // 50: consent.v1.Flip
-	(*Estimate)(nil),              // 51: consent.v1.Estimate
-	(*Consistency)(nil),           // 52: consent.v1.Consistency
-	(ObjectionKind)(0),            // 53: consent.v1.ObjectionKind
-	(*Scope)(nil),                 // 54: consent.v1.Scope
-	(*Attributes)(nil),            // 55: consent.v1.Attributes
+	(ChoiceProblem)(0),            // 1: consent.v1.ChoiceProblem
+	(PermissionState)(0),          // 2: consent.v1.PermissionState
+	(*WriteEventsRequest)(nil),    // 3: consent.v1.WriteEventsRequest
+	(*WriteEventsResponse)(nil),   // 4: consent.v1.WriteEventsResponse
+	(*RecordFormRequest)(nil),     // 5: consent.v1.RecordFormRequest
+	(*RecordFormResponse)(nil),    // 6: consent.v1.RecordFormResponse
+	(*IneffectiveChoice)(nil),     // 7: consent.v1.IneffectiveChoice
+	(*Comparison)(nil),            // 8: consent.v1.Comparison
+	(*ComparedSubject)(nil),       // 9: consent.v1.ComparedSubject
+	(*ComparedAnswer)(nil),        // 10: consent.v1.ComparedAnswer
+	(*ComparedCheck)(nil),         // 11: consent.v1.ComparedCheck
+	(*LaterConsent)(nil),          // 12: consent.v1.LaterConsent
+	(*StillRetracted)(nil),        // 13: consent.v1.StillRetracted
+	(*UncoveredName)(nil),         // 14: consent.v1.UncoveredName
+	(*RecordUsesRequest)(nil),     // 15: consent.v1.RecordUsesRequest
+	(*RecordUsesResponse)(nil),    // 16: consent.v1.RecordUsesResponse
+	(*RecordSignalRequest)(nil),   // 17: consent.v1.RecordSignalRequest
+	(*RecordedSignal)(nil),        // 18: consent.v1.RecordedSignal
+	(*RecordSignalResponse)(nil),  // 19: consent.v1.RecordSignalResponse
+	(*Import)(nil),                // 20: consent.v1.Import
+	(*ImportRow)(nil),             // 21: consent.v1.ImportRow
+	(*ImportRows)(nil),            // 22: consent.v1.ImportRows
+	(*ImportEventsRequest)(nil),   // 23: consent.v1.ImportEventsRequest
+	(*ImportRowResult)(nil),       // 24: consent.v1.ImportRowResult
+	(*ImportEventsResponse)(nil),  // 25: consent.v1.ImportEventsResponse
+	(*BeginImportRequest)(nil),    // 26: consent.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),   // 27: consent.v1.BeginImportResponse
+	(*UndoImportRequest)(nil),     // 28: consent.v1.UndoImportRequest
+	(*UndoImportResponse)(nil),    // 29: consent.v1.UndoImportResponse
+	(*CountRecordsRequest)(nil),   // 30: consent.v1.CountRecordsRequest
+	(*CountRecordsResponse)(nil),  // 31: consent.v1.CountRecordsResponse
+	(*ListImportsRequest)(nil),    // 32: consent.v1.ListImportsRequest
+	(*ListedImport)(nil),          // 33: consent.v1.ListedImport
+	(*ListImportsResponse)(nil),   // 34: consent.v1.ListImportsResponse
+	(*GetRecordRequest)(nil),      // 35: consent.v1.GetRecordRequest
+	(*PermissionRecord)(nil),      // 36: consent.v1.PermissionRecord
+	(*Mark)(nil),                  // 37: consent.v1.Mark
+	(*SubjectRecord)(nil),         // 38: consent.v1.SubjectRecord
+	(*GetRecordResponse)(nil),     // 39: consent.v1.GetRecordResponse
+	(*ListEventsRequest)(nil),     // 40: consent.v1.ListEventsRequest
+	(*RecordedEvent)(nil),         // 41: consent.v1.RecordedEvent
+	(*ListEventsResponse)(nil),    // 42: consent.v1.ListEventsResponse
+	(*Event)(nil),                 // 43: consent.v1.Event
+	(Effect)(0),                   // 44: consent.v1.Effect
+	(*timestamppb.Timestamp)(nil), // 45: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 46: google.protobuf.Duration
+	(*Evidence)(nil),              // 47: consent.v1.Evidence
+	(*PeopleCount)(nil),           // 48: consent.v1.PeopleCount
+	(*Answer)(nil),                // 49: consent.v1.Answer
+	(SubjectType)(0),              // 50: consent.v1.SubjectType
+	(*SubjectList)(nil),           // 51: consent.v1.SubjectList
+	(*Signals)(nil),               // 52: consent.v1.Signals
+	(EventKind)(0),                // 53: consent.v1.EventKind
+	(*status.Status)(nil),         // 54: google.rpc.Status
+	(*Flip)(nil),                  // 55: consent.v1.Flip
+	(*Estimate)(nil),              // 56: consent.v1.Estimate
+	(*Consistency)(nil),           // 57: consent.v1.Consistency
+	(ObjectionKind)(0),            // 58: consent.v1.ObjectionKind
+	(*Scope)(nil),                 // 59: consent.v1.Scope
+	(*Attributes)(nil),            // 60: consent.v1.Attributes
 }
 var file_consent_v1_record_service_proto_depIdxs = []int32{
-	39, // 0: consent.v1.WriteEventsRequest.events:type_name -> consent.v1.Event
+	43, // 0: consent.v1.WriteEventsRequest.events:type_name -> consent.v1.Event
 	0,  // 1: consent.v1.WriteEventsRequest.wait_for:type_name -> consent.v1.WaitFor
-	40, // 2: consent.v1.WriteEventsResponse.effects:type_name -> consent.v1.Effect
-	41, // 3: consent.v1.WriteEventsResponse.stamp:type_name -> google.protobuf.Timestamp
-	10, // 4: consent.v1.WriteEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
-	8,  // 5: consent.v1.WriteEventsResponse.later_consents:type_name -> consent.v1.LaterConsent
-	4,  // 6: consent.v1.WriteEventsResponse.comparison:type_name -> consent.v1.Comparison
-	42, // 7: consent.v1.WriteEventsResponse.everywhere_within:type_name -> google.protobuf.Duration
-	9,  // 8: consent.v1.WriteEventsResponse.still_retracted:type_name -> consent.v1.StillRetracted
-	5,  // 9: consent.v1.Comparison.subjects:type_name -> consent.v1.ComparedSubject
-	43, // 10: consent.v1.Comparison.opened:type_name -> consent.v1.PeopleCount
-	6,  // 11: consent.v1.ComparedSubject.answers:type_name -> consent.v1.ComparedAnswer
-	44, // 12: consent.v1.ComparedAnswer.before:type_name -> consent.v1.Answer
-	44, // 13: consent.v1.ComparedAnswer.after:type_name -> consent.v1.Answer
-	44, // 14: consent.v1.ComparedAnswer.widest_before:type_name -> consent.v1.Answer
-	44, // 15: consent.v1.ComparedAnswer.widest_after:type_name -> consent.v1.Answer
-	7,  // 16: consent.v1.ComparedAnswer.other_checks:type_name -> consent.v1.ComparedCheck
-	45, // 17: consent.v1.ComparedCheck.subject_type:type_name -> consent.v1.SubjectType
-	44, // 18: consent.v1.ComparedCheck.before:type_name -> consent.v1.Answer
-	44, // 19: consent.v1.ComparedCheck.after:type_name -> consent.v1.Answer
-	41, // 20: consent.v1.LaterConsent.given_at:type_name -> google.protobuf.Timestamp
-	41, // 21: consent.v1.StillRetracted.occurred_at:type_name -> google.protobuf.Timestamp
-	41, // 22: consent.v1.RecordUsesRequest.used_at:type_name -> google.protobuf.Timestamp
-	46, // 23: consent.v1.RecordUsesRequest.subjects:type_name -> consent.v1.SubjectList
-	47, // 24: consent.v1.RecordSignalRequest.signals:type_name -> consent.v1.Signals
-	41, // 25: consent.v1.RecordSignalRequest.occurred_at:type_name -> google.protobuf.Timestamp
-	0,  // 26: consent.v1.RecordSignalRequest.wait_for:type_name -> consent.v1.WaitFor
-	48, // 27: consent.v1.RecordedSignal.kind:type_name -> consent.v1.EventKind
-	40, // 28: consent.v1.RecordedSignal.effect:type_name -> consent.v1.Effect
-	14, // 29: consent.v1.RecordSignalResponse.recorded:type_name -> consent.v1.RecordedSignal
-	41, // 30: consent.v1.RecordSignalResponse.stamp:type_name -> google.protobuf.Timestamp
-	42, // 31: consent.v1.RecordSignalResponse.everywhere_within:type_name -> google.protobuf.Duration
-	9,  // 32: consent.v1.RecordSignalResponse.still_retracted:type_name -> consent.v1.StillRetracted
-	39, // 33: consent.v1.ImportRow.events:type_name -> consent.v1.Event
-	17, // 34: consent.v1.ImportRows.rows:type_name -> consent.v1.ImportRow
-	16, // 35: consent.v1.ImportEventsRequest.import:type_name -> consent.v1.Import
-	18, // 36: consent.v1.ImportEventsRequest.rows:type_name -> consent.v1.ImportRows
-	40, // 37: consent.v1.ImportRowResult.effects:type_name -> consent.v1.Effect
-	49, // 38: consent.v1.ImportRowResult.status:type_name -> google.rpc.Status
-	9,  // 39: consent.v1.ImportRowResult.still_retracted:type_name -> consent.v1.StillRetracted
-	20, // 40: consent.v1.ImportEventsResponse.results:type_name -> consent.v1.ImportRowResult
-	10, // 41: consent.v1.ImportEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
-	50, // 42: consent.v1.UndoImportResponse.flips:type_name -> consent.v1.Flip
-	41, // 43: consent.v1.ListedImport.began_at:type_name -> google.protobuf.Timestamp
-	41, // 44: consent.v1.ListedImport.undone_at:type_name -> google.protobuf.Timestamp
-	29, // 45: consent.v1.ListImportsResponse.imports:type_name -> consent.v1.ListedImport
-	50, // 46: consent.v1.ListImportsResponse.flips:type_name -> consent.v1.Flip
-	51, // 47: consent.v1.ListImportsResponse.estimate:type_name -> consent.v1.Estimate
-	52, // 48: consent.v1.GetRecordRequest.consistency:type_name -> consent.v1.Consistency
-	1,  // 49: consent.v1.PermissionRecord.state:type_name -> consent.v1.PermissionState
-	41, // 50: consent.v1.PermissionRecord.since:type_name -> google.protobuf.Timestamp
-	41, // 51: consent.v1.PermissionRecord.confirmed_at:type_name -> google.protobuf.Timestamp
-	41, // 52: consent.v1.PermissionRecord.last_used_at:type_name -> google.protobuf.Timestamp
-	41, // 53: consent.v1.PermissionRecord.valid_from:type_name -> google.protobuf.Timestamp
-	41, // 54: consent.v1.PermissionRecord.expires_at:type_name -> google.protobuf.Timestamp
-	48, // 55: consent.v1.Mark.kind:type_name -> consent.v1.EventKind
-	53, // 56: consent.v1.Mark.objection:type_name -> consent.v1.ObjectionKind
-	54, // 57: consent.v1.Mark.scope:type_name -> consent.v1.Scope
-	41, // 58: consent.v1.Mark.at:type_name -> google.protobuf.Timestamp
-	32, // 59: consent.v1.SubjectRecord.permissions:type_name -> consent.v1.PermissionRecord
-	33, // 60: consent.v1.SubjectRecord.marks:type_name -> consent.v1.Mark
-	55, // 61: consent.v1.SubjectRecord.attributes:type_name -> consent.v1.Attributes
-	41, // 62: consent.v1.SubjectRecord.erased_at:type_name -> google.protobuf.Timestamp
-	41, // 63: consent.v1.SubjectRecord.suppressed_at:type_name -> google.protobuf.Timestamp
-	41, // 64: consent.v1.SubjectRecord.restricted_at:type_name -> google.protobuf.Timestamp
-	41, // 65: consent.v1.SubjectRecord.newest_event_at:type_name -> google.protobuf.Timestamp
-	41, // 66: consent.v1.SubjectRecord.authorised_until:type_name -> google.protobuf.Timestamp
-	41, // 67: consent.v1.SubjectRecord.linked_at:type_name -> google.protobuf.Timestamp
-	33, // 68: consent.v1.SubjectRecord.linked_denials:type_name -> consent.v1.Mark
-	34, // 69: consent.v1.GetRecordResponse.record:type_name -> consent.v1.SubjectRecord
-	42, // 70: consent.v1.GetRecordResponse.age:type_name -> google.protobuf.Duration
-	52, // 71: consent.v1.ListEventsRequest.consistency:type_name -> consent.v1.Consistency
-	39, // 72: consent.v1.RecordedEvent.event:type_name -> consent.v1.Event
-	41, // 73: consent.v1.RecordedEvent.stamp:type_name -> google.protobuf.Timestamp
-	41, // 74: consent.v1.RecordedEvent.retained_until:type_name -> google.protobuf.Timestamp
-	41, // 75: consent.v1.RecordedEvent.retracted_at:type_name -> google.protobuf.Timestamp
-	37, // 76: consent.v1.ListEventsResponse.events:type_name -> consent.v1.RecordedEvent
-	2,  // 77: consent.v1.RecordService.WriteEvents:input_type -> consent.v1.WriteEventsRequest
-	11, // 78: consent.v1.RecordService.RecordUses:input_type -> consent.v1.RecordUsesRequest
-	13, // 79: consent.v1.RecordService.RecordSignal:input_type -> consent.v1.RecordSignalRequest
-	19, // 80: consent.v1.RecordService.ImportEvents:input_type -> consent.v1.ImportEventsRequest
-	22, // 81: consent.v1.RecordService.BeginImport:input_type -> consent.v1.BeginImportRequest
-	24, // 82: consent.v1.RecordService.UndoImport:input_type -> consent.v1.UndoImportRequest
-	28, // 83: consent.v1.RecordService.ListImports:input_type -> consent.v1.ListImportsRequest
-	26, // 84: consent.v1.RecordService.CountRecords:input_type -> consent.v1.CountRecordsRequest
-	31, // 85: consent.v1.RecordService.GetRecord:input_type -> consent.v1.GetRecordRequest
-	36, // 86: consent.v1.RecordService.ListEvents:input_type -> consent.v1.ListEventsRequest
-	3,  // 87: consent.v1.RecordService.WriteEvents:output_type -> consent.v1.WriteEventsResponse
-	12, // 88: consent.v1.RecordService.RecordUses:output_type -> consent.v1.RecordUsesResponse
-	15, // 89: consent.v1.RecordService.RecordSignal:output_type -> consent.v1.RecordSignalResponse
-	21, // 90: consent.v1.RecordService.ImportEvents:output_type -> consent.v1.ImportEventsResponse
-	23, // 91: consent.v1.RecordService.BeginImport:output_type -> consent.v1.BeginImportResponse
-	25, // 92: consent.v1.RecordService.UndoImport:output_type -> consent.v1.UndoImportResponse
-	30, // 93: consent.v1.RecordService.ListImports:output_type -> consent.v1.ListImportsResponse
-	27, // 94: consent.v1.RecordService.CountRecords:output_type -> consent.v1.CountRecordsResponse
-	35, // 95: consent.v1.RecordService.GetRecord:output_type -> consent.v1.GetRecordResponse
-	38, // 96: consent.v1.RecordService.ListEvents:output_type -> consent.v1.ListEventsResponse
-	87, // [87:97] is the sub-list for method output_type
-	77, // [77:87] is the sub-list for method input_type
-	77, // [77:77] is the sub-list for extension type_name
-	77, // [77:77] is the sub-list for extension extendee
-	0,  // [0:77] is the sub-list for field type_name
+	44, // 2: consent.v1.WriteEventsResponse.effects:type_name -> consent.v1.Effect
+	45, // 3: consent.v1.WriteEventsResponse.stamp:type_name -> google.protobuf.Timestamp
+	14, // 4: consent.v1.WriteEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
+	12, // 5: consent.v1.WriteEventsResponse.later_consents:type_name -> consent.v1.LaterConsent
+	8,  // 6: consent.v1.WriteEventsResponse.comparison:type_name -> consent.v1.Comparison
+	46, // 7: consent.v1.WriteEventsResponse.everywhere_within:type_name -> google.protobuf.Duration
+	13, // 8: consent.v1.WriteEventsResponse.still_retracted:type_name -> consent.v1.StillRetracted
+	45, // 9: consent.v1.RecordFormRequest.submitted_at:type_name -> google.protobuf.Timestamp
+	47, // 10: consent.v1.RecordFormRequest.evidence:type_name -> consent.v1.Evidence
+	45, // 11: consent.v1.RecordFormResponse.stamp:type_name -> google.protobuf.Timestamp
+	7,  // 12: consent.v1.RecordFormResponse.ineffective:type_name -> consent.v1.IneffectiveChoice
+	1,  // 13: consent.v1.IneffectiveChoice.problem:type_name -> consent.v1.ChoiceProblem
+	9,  // 14: consent.v1.Comparison.subjects:type_name -> consent.v1.ComparedSubject
+	48, // 15: consent.v1.Comparison.opened:type_name -> consent.v1.PeopleCount
+	10, // 16: consent.v1.ComparedSubject.answers:type_name -> consent.v1.ComparedAnswer
+	49, // 17: consent.v1.ComparedAnswer.before:type_name -> consent.v1.Answer
+	49, // 18: consent.v1.ComparedAnswer.after:type_name -> consent.v1.Answer
+	49, // 19: consent.v1.ComparedAnswer.widest_before:type_name -> consent.v1.Answer
+	49, // 20: consent.v1.ComparedAnswer.widest_after:type_name -> consent.v1.Answer
+	11, // 21: consent.v1.ComparedAnswer.other_checks:type_name -> consent.v1.ComparedCheck
+	50, // 22: consent.v1.ComparedCheck.subject_type:type_name -> consent.v1.SubjectType
+	49, // 23: consent.v1.ComparedCheck.before:type_name -> consent.v1.Answer
+	49, // 24: consent.v1.ComparedCheck.after:type_name -> consent.v1.Answer
+	45, // 25: consent.v1.LaterConsent.given_at:type_name -> google.protobuf.Timestamp
+	45, // 26: consent.v1.StillRetracted.occurred_at:type_name -> google.protobuf.Timestamp
+	45, // 27: consent.v1.RecordUsesRequest.used_at:type_name -> google.protobuf.Timestamp
+	51, // 28: consent.v1.RecordUsesRequest.subjects:type_name -> consent.v1.SubjectList
+	52, // 29: consent.v1.RecordSignalRequest.signals:type_name -> consent.v1.Signals
+	45, // 30: consent.v1.RecordSignalRequest.occurred_at:type_name -> google.protobuf.Timestamp
+	0,  // 31: consent.v1.RecordSignalRequest.wait_for:type_name -> consent.v1.WaitFor
+	53, // 32: consent.v1.RecordedSignal.kind:type_name -> consent.v1.EventKind
+	44, // 33: consent.v1.RecordedSignal.effect:type_name -> consent.v1.Effect
+	18, // 34: consent.v1.RecordSignalResponse.recorded:type_name -> consent.v1.RecordedSignal
+	45, // 35: consent.v1.RecordSignalResponse.stamp:type_name -> google.protobuf.Timestamp
+	46, // 36: consent.v1.RecordSignalResponse.everywhere_within:type_name -> google.protobuf.Duration
+	13, // 37: consent.v1.RecordSignalResponse.still_retracted:type_name -> consent.v1.StillRetracted
+	43, // 38: consent.v1.ImportRow.events:type_name -> consent.v1.Event
+	21, // 39: consent.v1.ImportRows.rows:type_name -> consent.v1.ImportRow
+	20, // 40: consent.v1.ImportEventsRequest.import:type_name -> consent.v1.Import
+	22, // 41: consent.v1.ImportEventsRequest.rows:type_name -> consent.v1.ImportRows
+	44, // 42: consent.v1.ImportRowResult.effects:type_name -> consent.v1.Effect
+	54, // 43: consent.v1.ImportRowResult.status:type_name -> google.rpc.Status
+	13, // 44: consent.v1.ImportRowResult.still_retracted:type_name -> consent.v1.StillRetracted
+	24, // 45: consent.v1.ImportEventsResponse.results:type_name -> consent.v1.ImportRowResult
+	14, // 46: consent.v1.ImportEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
+	55, // 47: consent.v1.UndoImportResponse.flips:type_name -> consent.v1.Flip
+	45, // 48: consent.v1.ListedImport.began_at:type_name -> google.protobuf.Timestamp
+	45, // 49: consent.v1.ListedImport.undone_at:type_name -> google.protobuf.Timestamp
+	33, // 50: consent.v1.ListImportsResponse.imports:type_name -> consent.v1.ListedImport
+	55, // 51: consent.v1.ListImportsResponse.flips:type_name -> consent.v1.Flip
+	56, // 52: consent.v1.ListImportsResponse.estimate:type_name -> consent.v1.Estimate
+	57, // 53: consent.v1.GetRecordRequest.consistency:type_name -> consent.v1.Consistency
+	2,  // 54: consent.v1.PermissionRecord.state:type_name -> consent.v1.PermissionState
+	45, // 55: consent.v1.PermissionRecord.since:type_name -> google.protobuf.Timestamp
+	45, // 56: consent.v1.PermissionRecord.confirmed_at:type_name -> google.protobuf.Timestamp
+	45, // 57: consent.v1.PermissionRecord.last_used_at:type_name -> google.protobuf.Timestamp
+	45, // 58: consent.v1.PermissionRecord.valid_from:type_name -> google.protobuf.Timestamp
+	45, // 59: consent.v1.PermissionRecord.expires_at:type_name -> google.protobuf.Timestamp
+	53, // 60: consent.v1.Mark.kind:type_name -> consent.v1.EventKind
+	58, // 61: consent.v1.Mark.objection:type_name -> consent.v1.ObjectionKind
+	59, // 62: consent.v1.Mark.scope:type_name -> consent.v1.Scope
+	45, // 63: consent.v1.Mark.at:type_name -> google.protobuf.Timestamp
+	36, // 64: consent.v1.SubjectRecord.permissions:type_name -> consent.v1.PermissionRecord
+	37, // 65: consent.v1.SubjectRecord.marks:type_name -> consent.v1.Mark
+	60, // 66: consent.v1.SubjectRecord.attributes:type_name -> consent.v1.Attributes
+	45, // 67: consent.v1.SubjectRecord.erased_at:type_name -> google.protobuf.Timestamp
+	45, // 68: consent.v1.SubjectRecord.suppressed_at:type_name -> google.protobuf.Timestamp
+	45, // 69: consent.v1.SubjectRecord.restricted_at:type_name -> google.protobuf.Timestamp
+	45, // 70: consent.v1.SubjectRecord.newest_event_at:type_name -> google.protobuf.Timestamp
+	45, // 71: consent.v1.SubjectRecord.authorised_until:type_name -> google.protobuf.Timestamp
+	45, // 72: consent.v1.SubjectRecord.linked_at:type_name -> google.protobuf.Timestamp
+	37, // 73: consent.v1.SubjectRecord.linked_denials:type_name -> consent.v1.Mark
+	38, // 74: consent.v1.GetRecordResponse.record:type_name -> consent.v1.SubjectRecord
+	46, // 75: consent.v1.GetRecordResponse.age:type_name -> google.protobuf.Duration
+	57, // 76: consent.v1.ListEventsRequest.consistency:type_name -> consent.v1.Consistency
+	43, // 77: consent.v1.RecordedEvent.event:type_name -> consent.v1.Event
+	45, // 78: consent.v1.RecordedEvent.stamp:type_name -> google.protobuf.Timestamp
+	45, // 79: consent.v1.RecordedEvent.retained_until:type_name -> google.protobuf.Timestamp
+	45, // 80: consent.v1.RecordedEvent.retracted_at:type_name -> google.protobuf.Timestamp
+	41, // 81: consent.v1.ListEventsResponse.events:type_name -> consent.v1.RecordedEvent
+	3,  // 82: consent.v1.RecordService.WriteEvents:input_type -> consent.v1.WriteEventsRequest
+	5,  // 83: consent.v1.RecordService.RecordForm:input_type -> consent.v1.RecordFormRequest
+	15, // 84: consent.v1.RecordService.RecordUses:input_type -> consent.v1.RecordUsesRequest
+	17, // 85: consent.v1.RecordService.RecordSignal:input_type -> consent.v1.RecordSignalRequest
+	23, // 86: consent.v1.RecordService.ImportEvents:input_type -> consent.v1.ImportEventsRequest
+	26, // 87: consent.v1.RecordService.BeginImport:input_type -> consent.v1.BeginImportRequest
+	28, // 88: consent.v1.RecordService.UndoImport:input_type -> consent.v1.UndoImportRequest
+	32, // 89: consent.v1.RecordService.ListImports:input_type -> consent.v1.ListImportsRequest
+	30, // 90: consent.v1.RecordService.CountRecords:input_type -> consent.v1.CountRecordsRequest
+	35, // 91: consent.v1.RecordService.GetRecord:input_type -> consent.v1.GetRecordRequest
+	40, // 92: consent.v1.RecordService.ListEvents:input_type -> consent.v1.ListEventsRequest
+	4,  // 93: consent.v1.RecordService.WriteEvents:output_type -> consent.v1.WriteEventsResponse
+	6,  // 94: consent.v1.RecordService.RecordForm:output_type -> consent.v1.RecordFormResponse
+	16, // 95: consent.v1.RecordService.RecordUses:output_type -> consent.v1.RecordUsesResponse
+	19, // 96: consent.v1.RecordService.RecordSignal:output_type -> consent.v1.RecordSignalResponse
+	25, // 97: consent.v1.RecordService.ImportEvents:output_type -> consent.v1.ImportEventsResponse
+	27, // 98: consent.v1.RecordService.BeginImport:output_type -> consent.v1.BeginImportResponse
+	29, // 99: consent.v1.RecordService.UndoImport:output_type -> consent.v1.UndoImportResponse
+	34, // 100: consent.v1.RecordService.ListImports:output_type -> consent.v1.ListImportsResponse
+	31, // 101: consent.v1.RecordService.CountRecords:output_type -> consent.v1.CountRecordsResponse
+	39, // 102: consent.v1.RecordService.GetRecord:output_type -> consent.v1.GetRecordResponse
+	42, // 103: consent.v1.RecordService.ListEvents:output_type -> consent.v1.ListEventsResponse
+	93, // [93:104] is the sub-list for method output_type
+	82, // [82:93] is the sub-list for method input_type
+	82, // [82:82] is the sub-list for extension type_name
+	82, // [82:82] is the sub-list for extension extendee
+	0,  // [0:82] is the sub-list for field type_name
 }
 
 func init() { file_consent_v1_record_service_proto_init() }
@@ -3611,19 +3945,19 @@ func file_consent_v1_record_service_proto_init() {
 	file_consent_v1_event_proto_init()
 	file_consent_v1_permission_service_proto_init()
 	file_consent_v1_policy_service_proto_init()
-	file_consent_v1_record_service_proto_msgTypes[4].OneofWrappers = []any{}
-	file_consent_v1_record_service_proto_msgTypes[17].OneofWrappers = []any{
+	file_consent_v1_record_service_proto_msgTypes[7].OneofWrappers = []any{}
+	file_consent_v1_record_service_proto_msgTypes[20].OneofWrappers = []any{
 		(*ImportEventsRequest_Import)(nil),
 		(*ImportEventsRequest_Rows)(nil),
 	}
-	file_consent_v1_record_service_proto_msgTypes[35].OneofWrappers = []any{}
+	file_consent_v1_record_service_proto_msgTypes[38].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_consent_v1_record_service_proto_rawDesc), len(file_consent_v1_record_service_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   37,
+			NumEnums:      3,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

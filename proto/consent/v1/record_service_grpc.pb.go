@@ -22,6 +22,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	RecordService_WriteEvents_FullMethodName  = "/consent.v1.RecordService/WriteEvents"
+	RecordService_RecordForm_FullMethodName   = "/consent.v1.RecordService/RecordForm"
 	RecordService_RecordUses_FullMethodName   = "/consent.v1.RecordService/RecordUses"
 	RecordService_RecordSignal_FullMethodName = "/consent.v1.RecordService/RecordSignal"
 	RecordService_ImportEvents_FullMethodName = "/consent.v1.RecordService/ImportEvents"
@@ -41,12 +42,23 @@ const (
 // quorum of voters. UNAVAILABLE with the reason OUTCOME_UNKNOWN means that the write may or may not
 // have been applied; retry it with the same request id.
 type RecordServiceClient interface {
-	// WriteEvents atomically writes 1 to 5,000 events for up to 1,000 ids of one tenant.
+	// WriteEvents atomically writes 1 to 5,000 events for up to 1,000 ids of one tenant. To record a
+	// person's own choices, use RecordForm, which fails unless they are in effect.
 	//
-	// There is one exception. If the call fails with STORAGE_FULL, its blocking events and blocking
+	// If the write is rejected, its valid opt-outs are still recorded, except for erasures. The
+	// error's message says so, and its metadata has their revision. The metadata also has
+	// opt_outs_recorded if no blocking event is left out.
+	//
+	// If the call fails with STORAGE_FULL, its blocking events and blocking
 	// attributes are still recorded while the reserve lasts. The error message says whether they
 	// were. Retry the whole request, with the same request id, to write the other events.
 	WriteEvents(ctx context.Context, in *WriteEventsRequest, opts ...grpc.CallOption) (*WriteEventsResponse, error)
+	// RecordForm records a submitted settings page or consent form. It succeeds only if every choice
+	// is in effect, or awaits a double opt-in. Its opt-outs are recorded even if the rest is rejected.
+	//
+	// After an error, keep the form and send it again unchanged, unless the error's details have a
+	// RecordFormResponse with is_final. Sending a form twice is harmless.
+	RecordForm(ctx context.Context, in *RecordFormRequest, opts ...grpc.CallOption) (*RecordFormResponse, error)
 	// RecordUses records that a permission was used for many ids at the same time.
 	RecordUses(ctx context.Context, in *RecordUsesRequest, opts ...grpc.CallOption) (*RecordUsesResponse, error)
 	// RecordSignal records the signals from a person's browser or app. A TC string becomes a consent
@@ -90,6 +102,16 @@ func (c *recordServiceClient) WriteEvents(ctx context.Context, in *WriteEventsRe
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(WriteEventsResponse)
 	err := c.cc.Invoke(ctx, RecordService_WriteEvents_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *recordServiceClient) RecordForm(ctx context.Context, in *RecordFormRequest, opts ...grpc.CallOption) (*RecordFormResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RecordFormResponse)
+	err := c.cc.Invoke(ctx, RecordService_RecordForm_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -197,12 +219,23 @@ func (c *recordServiceClient) ListEvents(ctx context.Context, in *ListEventsRequ
 // quorum of voters. UNAVAILABLE with the reason OUTCOME_UNKNOWN means that the write may or may not
 // have been applied; retry it with the same request id.
 type RecordServiceServer interface {
-	// WriteEvents atomically writes 1 to 5,000 events for up to 1,000 ids of one tenant.
+	// WriteEvents atomically writes 1 to 5,000 events for up to 1,000 ids of one tenant. To record a
+	// person's own choices, use RecordForm, which fails unless they are in effect.
 	//
-	// There is one exception. If the call fails with STORAGE_FULL, its blocking events and blocking
+	// If the write is rejected, its valid opt-outs are still recorded, except for erasures. The
+	// error's message says so, and its metadata has their revision. The metadata also has
+	// opt_outs_recorded if no blocking event is left out.
+	//
+	// If the call fails with STORAGE_FULL, its blocking events and blocking
 	// attributes are still recorded while the reserve lasts. The error message says whether they
 	// were. Retry the whole request, with the same request id, to write the other events.
 	WriteEvents(context.Context, *WriteEventsRequest) (*WriteEventsResponse, error)
+	// RecordForm records a submitted settings page or consent form. It succeeds only if every choice
+	// is in effect, or awaits a double opt-in. Its opt-outs are recorded even if the rest is rejected.
+	//
+	// After an error, keep the form and send it again unchanged, unless the error's details have a
+	// RecordFormResponse with is_final. Sending a form twice is harmless.
+	RecordForm(context.Context, *RecordFormRequest) (*RecordFormResponse, error)
 	// RecordUses records that a permission was used for many ids at the same time.
 	RecordUses(context.Context, *RecordUsesRequest) (*RecordUsesResponse, error)
 	// RecordSignal records the signals from a person's browser or app. A TC string becomes a consent
@@ -244,6 +277,9 @@ type UnimplementedRecordServiceServer struct{}
 
 func (UnimplementedRecordServiceServer) WriteEvents(context.Context, *WriteEventsRequest) (*WriteEventsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method WriteEvents not implemented")
+}
+func (UnimplementedRecordServiceServer) RecordForm(context.Context, *RecordFormRequest) (*RecordFormResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RecordForm not implemented")
 }
 func (UnimplementedRecordServiceServer) RecordUses(context.Context, *RecordUsesRequest) (*RecordUsesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RecordUses not implemented")
@@ -307,6 +343,24 @@ func _RecordService_WriteEvents_Handler(srv interface{}, ctx context.Context, de
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(RecordServiceServer).WriteEvents(ctx, req.(*WriteEventsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _RecordService_RecordForm_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RecordFormRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RecordServiceServer).RecordForm(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: RecordService_RecordForm_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RecordServiceServer).RecordForm(ctx, req.(*RecordFormRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -472,6 +526,10 @@ var RecordService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "WriteEvents",
 			Handler:    _RecordService_WriteEvents_Handler,
+		},
+		{
+			MethodName: "RecordForm",
+			Handler:    _RecordService_RecordForm_Handler,
 		},
 		{
 			MethodName: "RecordUses",

@@ -45,6 +45,24 @@ func (c *Call) authorizeMessage(ctx context.Context, message any) error {
 	return nil
 }
 
+// AuthorizeEvents refuses the events of a form that its caller may not write. It runs in the
+// handler, which still records the noes. It also reports whether the caller may see decisions.
+func (g *Gate) AuthorizeEvents(
+	ctx context.Context, events []*consentv1.Event,
+) (mayCheck bool, err error) {
+	const method = consentv1.RecordService_RecordForm_FullMethodName
+	call, err := g.Authorize(ctx, method)
+	if err != nil || call.caller == nil {
+		return err == nil, err
+	}
+
+	needs, err := checkEvents(call.caller, events, ^callers.Roles(0))
+	if err != nil {
+		g.refuse(ctx, call.caller, needs, method, err)
+	}
+	return call.caller.Roles&(anyCheck|callers.Read) != 0, err
+}
+
 // omitsTenant reports whether a tenant-scoped message has an empty tenant name.
 func omitsTenant(message any) bool {
 	// In a watch request, an empty tenant list means all tenants and isn't an omission.

@@ -179,6 +179,10 @@ func (c *Call) Acquire(request any) (Reservation, error) {
 		if areAllBlocking(request.GetEvents()) {
 			return c.gate.admission.acquireAlways(), nil
 		}
+	case *consentv1.RecordFormRequest:
+		if len(request.GetRefused()) > 0 {
+			return c.gate.admission.acquireAlways(), nil
+		}
 	case *consentv1.RecordSignalRequest:
 		// The consent string isn't decoded yet and may contain an opt-out, so always admit it.
 		return c.gate.admission.acquireAlways(), nil

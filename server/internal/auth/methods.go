@@ -51,6 +51,10 @@ var methodAccess = map[string]access{
 		roles:  importRoles | callers.Forms | callers.ErasePerson,
 		writes: true,
 	},
+	consentv1.RecordService_RecordForm_FullMethodName: { // a yes needs more: see AuthorizeEvents
+		roles:  callers.Record | callers.Forms | callers.Refuse,
+		writes: true,
+	},
 	consentv1.RecordService_RecordSignal_FullMethodName: {
 		roles:  callers.Record | callers.Forms,
 		writes: true,

@@ -104,8 +104,10 @@ func (w *writer) streamAnswer(answer *wire.Answer) {
 	w.add(`"`)
 
 	if answer.Status != nil {
-		w.status(answer.Status)
-		return
+		w.status(answer.Status) // first, because released clients take a leading check as success
+		if len(answer.Check.Results) == 0 {
+			return
+		}
 	}
 	w.add(`,"check":`)
 	w.reply(&answer.Check)

@@ -70,7 +70,7 @@ func (s *Import) SendMsg(message any) error {
 		case failure == nil:
 			kind := uncoveredIn(events, response.GetUncovered())
 			s.counter.addUncovered(s.Context(), importMethod, kind)
-		case slices.ContainsFunc(events, mayBlock):
+		case slices.ContainsFunc(events, MayBlock):
 			s.counter.add(s.Context(), importMethod, rpcerror.Label(status.FromProto(failure)), "")
 		}
 	}

@@ -139,6 +139,8 @@ func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message)
 	}
 
 	if err := m.invoke(ctx, m.Name, request, response); err != nil {
+		// A failed write may have recorded opt-outs.
+		m.waitForWrite(ctx, &consentv1.WriteEventsResponse{Revision: rpcerror.WrittenRevision(err)})
 		return response, err
 	}
 	m.waitForWrite(ctx, response)

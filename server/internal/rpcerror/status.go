@@ -16,7 +16,9 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/protoadapt"
+	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
@@ -218,6 +220,41 @@ func WithFlag(s *status.Status, key string) *status.Status {
 		return s
 	}
 	return newStatusWithMetadata(known.Reason, s.Message(), map[string]string{key: "true"})
+}
+
+// Amend returns err's status with a longer message, more metadata, and optionally another detail.
+// The detail precedes the violations, so that FitHeaders shortens those first.
+func Amend(err error, text string, metadata map[string]string, detail proto.Message) error {
+	s := Status(err).Proto()
+	s.Message += text
+
+	info := new(errdetails.ErrorInfo)
+	if len(s.GetDetails()) == 0 || s.GetDetails()[0].UnmarshalTo(info) != nil {
+		return err
+	}
+	proto.Merge(info, &errdetails.ErrorInfo{Metadata: metadata})
+	if s.GetDetails()[0].MarshalFrom(info) != nil {
+		return err
+	}
+	if packed, packErr := anypb.New(detail); packErr == nil {
+		s.Details = slices.Insert(s.GetDetails(), 1, packed)
+	}
+	return status.ErrorProto(s)
+}
+
+// WrittenRevision returns the revision of what a failed write has recorded, or "".
+func WrittenRevision(err error) string {
+	for _, detail := range status.Convert(err).Details() {
+		switch detail := detail.(type) {
+		case *errdetails.ErrorInfo:
+			if revision := detail.GetMetadata()["revision"]; revision != "" {
+				return revision
+			}
+		case *consentv1.RecordFormResponse:
+			return detail.GetRevision()
+		}
+	}
+	return ""
 }
 
 func newStatusWithMetadata(

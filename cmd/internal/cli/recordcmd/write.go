@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/api/answerdiff"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/impact"
@@ -173,10 +174,20 @@ func reportWrite(ctx context.Context, c *cli.Context, w *recordWrite) error {
 		return err
 	}
 
+	if slices.ContainsFunc(w.events, appliesToNobody) {
+		c.Messagef("consentd: the id is a placeholder, probably from an unset variable, so this " +
+			"opt-out applies to nobody: record it again with the person's id")
+		return cli.SilentExit(cli.ExitUncovered)
+	}
 	if w.isUncovered() && (denies || w.flags.strict) {
 		return cli.SilentExit(cli.ExitUncovered)
 	}
 	return nil
+}
+
+// appliesToNobody reports whether an event is an opt-out under a placeholder id.
+func appliesToNobody(e *consentv1.Event) bool {
+	return timeflag.IsDenial(e) && subjectid.IsUnset(e.GetSubject())
 }
 
 // dryRunCell returns the end of a line that shows an effect. A dry run adds a last column, which
