@@ -134,6 +134,16 @@ func stringDate(p *policy.Permission, givenAt, validFrom, expiresAt consent.Time
 	return stringDateOf(givenAt, validFrom, expiresAt)
 }
 
+// stringPrecision is the precision of a TC string's date, and so of its consents' end dates.
+const stringPrecision consent.Time = 100
+
+// ResemblesString reports whether Decide would mistake e for the consent of a TC string to p. The
+// server then ends e a millisecond earlier. e must have a time.
+func ResemblesString(e *event.Event, p *policy.Permission) bool {
+	return !isFromString(e) && e.Terms.ExpiresAt%stringPrecision == 0 &&
+		stringDate(p, e.OccurredAt, e.Terms.ValidFrom, e.Terms.ExpiresAt) != 0
+}
+
 // IsStringConsent reports whether Decide would treat the event as a consent from a TC string,
 // assuming that its permission sets the tcf key.
 func IsStringConsent(e *event.Event) bool {

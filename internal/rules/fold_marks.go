@@ -189,6 +189,13 @@ func (f *foldState) deniedAt(id event.NameID) consent.Time {
 		f.unliftedObjection(MarkObjectedProcessing, MarkLiftedProcessing, id))
 }
 
+// blockedAt is like deniedAt, but includes restrictions and objections to profiling, which a later
+// consent may override too.
+func (f *foldState) blockedAt(id event.NameID) consent.Time {
+	return max(f.deniedAt(id), f.record.RestrictedAt(),
+		f.unliftedObjection(MarkObjectedProfiling, MarkLiftedProfiling, id))
+}
+
 // unliftedObjection returns when the person objected to a permission, or zero if they never did or
 // later revoked the objection. On a tie the objection wins, as all blocking events do.
 func (f *foldState) unliftedObjection(

@@ -160,10 +160,8 @@ func (f *foldState) absorbReplay(list []limitedGrant, added *limitedGrant, ev *e
 	added.limit(original.validFrom, original.expiresAt)
 
 	// Treat a resent consent as a duplicate only if no blocking event followed the earlier copy.
-	// Otherwise the consent applies from added.at. f.deniedAt omits restrictions and profiling
-	// objections, so add them here, because a later consent may override them too.
-	blockedAt := max(f.deniedAt(added.permission), f.record.RestrictedAt(),
-		f.unliftedObjection(MarkObjectedProfiling, MarkLiftedProfiling, added.permission))
+	// Otherwise the consent applies from added.at.
+	blockedAt := f.blockedAt(added.permission)
 	hasNoNewTime := ev.MayBeReplay() || added.at == original.at
 	isReplay := hasNoNewTime && original.at != 0 && blockedAt < original.at
 	appliesFrom := added.at

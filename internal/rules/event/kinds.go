@@ -227,6 +227,15 @@ func (e Event) IsDenial() bool {
 	return e.Kind.IsDenial() || (e.Kind == Granted && e.Evidence.Method.IsInvalid())
 }
 
+// IsUnfoundedRevocation reports whether e would override an opt-out or a restriction, but has
+// neither its actual time nor a reference. A sync that sends a column's default looks the same. The
+// end of a bounce needs neither, because it overrides nobody's choice.
+func (e *Event) IsUnfoundedRevocation() bool {
+	overridesChoice := e.Kind.Lifts() && e.Kind != Deliverable
+	hasOwnTime := e.OccurredAt != 0 && !e.LacksTime()
+	return overridesChoice && !hasOwnTime && e.Evidence.Reference == ""
+}
+
 // MayAllow reports whether the event may turn DENY into ALLOW.
 func (e Event) MayAllow() bool { return e.Kind.rule().allows && !e.IsDenial() }
 

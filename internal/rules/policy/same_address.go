@@ -198,6 +198,28 @@ func (p *Policy) Replacing(older *Policy) *Policy {
 	return &successor
 }
 
+// Heirs returns the declared permissions that an opt-out must name in addition to its scope.
+//
+// A channel may be renamed in two steps: one version adds the new name, and the next removes the
+// old one. That looks like the removal of a distinct channel, so Decide doesn't let the old name's
+// opt-outs cancel a consent. An opt-out that arrives after the removal can only come from an old
+// link, and applies to the purpose's remaining channels of the same kind.
+func (p *Policy) Heirs(optOut *event.Event, n *event.Names) (heirs []string) {
+	for i := range p.Permissions {
+		heir := &p.Permissions[i]
+		isNamed := func(former ScopeID) bool {
+			_, name := n.Name(former.ID)
+			isChannel := former.ID == former.PurposeID
+			return !isChannel && p.declaredTogether[[2]string{name, heir.Name}] &&
+				optOut.Covers(name)
+		}
+		if slices.ContainsFunc(heir.Former, isNamed) && !optOut.Covers(heir.Name) {
+			heirs = append(heirs, heir.Name)
+		}
+	}
+	return heirs
+}
+
 // pairsOfPermissions returns the pairs of permissions that share a purpose and were declared
 // together, in this policy version or an earlier one. Each permission is also paired with itself.
 func (p *Policy) pairsOfPermissions() map[[2]string]bool {

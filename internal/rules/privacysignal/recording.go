@@ -93,6 +93,13 @@ func (a *Answers) Answered(
 	return f.signal
 }
 
+// HasBlankPublisher reports whether a Publisher TC segment with only zeros denies the permission.
+func (a *Answers) HasBlankPublisher(
+	p *policy.Policy, permission *policy.Permission, now time.Time,
+) bool {
+	return a.findOwnVendor(p, permission, now).cause == emptyPublisher
+}
+
 // AcceptsInterest reports whether a valid TC string shows that the permission's legitimate
 // interests were disclosed, and that the person didn't object.
 func (a *Answers) AcceptsInterest(
