@@ -61,8 +61,9 @@ func Capitalized(name string) string {
 
 // TimeParser parses the times on a command line, and notes how it interpreted those without a zone.
 type TimeParser struct {
-	zone  Timezone
-	notes []string
+	zone         Timezone
+	notes        []string
+	isZoneUnused bool // a time was read in the last zone on Earth, instead of UTC
 }
 
 // AddFlag registers --timezone, and mentions the default zone in its usage text.
@@ -83,10 +84,36 @@ const (
 	StartTime                        // midnight for a date; the later instant of a repeated hour
 )
 
+// LacksZone reports whether a flag has a time of day, but neither it nor --timezone has a zone.
+func (r *TimeParser) LacksZone(i Instant) bool {
+	t, err := lists.ParseTime(i.text, nil)
+	return err == nil && !t.HasZone && !t.IsDate && r.zone.Location == nil
+}
+
+// RequireZone returns a usage error if the value of --at lacks a zone. An event that allows needs
+// its exact time: a later one could override an opt-out, and an earlier one falsifies the proof.
+func (r *TimeParser) RequireZone(at Instant) error {
+	if !r.LacksZone(at) {
+		return nil
+	}
+	return cli.UsageErrorf("--at %s has no time zone, so nothing was recorded: add one, such as "+
+		"--timezone Europe/Berlin or --timezone UTC", cli.Quoted(at.text))
+}
+
+// lastZone is the zone in which a time of day occurs last.
+var lastZone = time.FixedZone("UTC-12", -12*60*60)
+
 // Parse resolves a flag that is set. name is the flag or key, as shown before the value in
-// messages.
+// messages. Without a zone, a time is in UTC, except that LatestTime takes the latest reading of a
+// time of day. Otherwise an opt-out in New York would precede the consents of the last five hours.
 func (r *TimeParser) Parse(name string, i Instant, rounding timeRounding) time.Time {
-	t, _ := lists.ParseTime(i.text, r.zone.Location) // validated by Set
+	zone := r.zone.Location
+	if rounding == LatestTime && r.LacksZone(i) {
+		zone = lastZone
+		r.isZoneUnused = true
+	}
+
+	t, _ := lists.ParseTime(i.text, zone) // validated by Set
 	at := t.Earliest
 	switch rounding {
 	case LatestTime:
@@ -104,6 +131,9 @@ func (r *TimeParser) note(typed string, at time.Time, isDate bool, rounding time
 	shown := at.Format("2006-01-02T15:04:05Z07:00")
 	if rounding == LatestTime && isDate {
 		shown += `, the end of that day, as for every opt-out`
+	}
+	if r.isZoneUnused {
+		shown += ", the latest time that it can mean"
 	}
 	if rounding == LatestTime {
 		shown += ReplacementNote(at)
@@ -145,12 +175,15 @@ func (r *TimeParser) Report(c *cli.Context) {
 	if len(r.notes) == 0 {
 		return
 	}
-	from := "; set another one with --timezone, such as Europe/Berlin"
-	if r.zone.Location != nil {
-		from = ", from --timezone"
+
+	zone := "UTC; set another one with --timezone, such as Europe/Berlin"
+	switch {
+	case r.zone.Location != nil:
+		zone = r.zone.Location.String() + ", from --timezone"
+	case r.isZoneUnused:
+		zone = "unknown; set it with --timezone, such as Europe/Berlin"
 	}
-	c.Messagef("consentd: %s (time zone %s%s)", strings.Join(r.notes, "; "),
-		r.zone.Location, from)
+	c.Messagef("consentd: %s (time zone %s)", strings.Join(r.notes, "; "), zone)
 }
 
 // ZoneHint describes the assumed time zone, or returns "" if none had to be assumed.
