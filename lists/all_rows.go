@@ -63,7 +63,7 @@ func (f *file) ignoresAllRows() bool {
 	l, isAuto := f.layout.(*autoLayout)
 
 	switch {
-	case stated == 0:
+	case stated == 0, f.isEmptyArray():
 		return false
 	case f.format == NDJSON:
 		return true

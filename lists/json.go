@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -246,6 +248,39 @@ func (f *file) checkDocument() error {
 		return f.stream == nil
 	})
 	return cmp.Or(err, empty)
+}
+
+// emptyArray matches the list that an API returns on a day without rows.
+var emptyArray = regexp.MustCompile(`^\x{feff}?\s*\[\s*\]\s*$`)
+
+// inspectEmptyArray reports whether the text is an empty JSON array, and if so sets the file's
+// format. Such a file fits all options, because no row lacks a column.
+func (f *file) inspectEmptyArray(start []byte) bool {
+	if !emptyArray.Match(start) {
+		return false
+	}
+
+	f.format = NDJSON
+	f.json = jsonArray
+	f.isObjects = true
+	f.delimiter = ","
+	f.lineEnd = "\r\n"
+	return true
+}
+
+// isEmptyArray reports whether the file is [], which is both a list of events and a table.
+func (f *file) isEmptyArray() bool { return f.format == NDJSON && f.isObjects }
+
+// nameColumnsOfEmptyArrays gives a list that has only empty arrays the columns that the options
+// name, so that it is read and written like a table with only a header.
+func (r *Reader) nameColumnsOfEmptyArrays() {
+	if slices.ContainsFunc(r.files, func(f *file) bool { return !f.isEmptyArray() }) {
+		return
+	}
+
+	r.mergeHeader([]string{cmp.Or(r.options.Column, "id")})
+	r.mergeHeader(r.options.FurtherColumns)
+	r.mergeHeader(slices.Sorted(maps.Keys(r.options.ColumnMeanings)))
 }
 
 // maxObjectKeys limits the number of columns in a JSON table.
