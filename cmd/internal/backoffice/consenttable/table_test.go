@@ -507,28 +507,6 @@ func FuzzParseNumeric(f *testing.F) {
 	})
 }
 
-// FuzzParseISO compares parseISO with the more lenient date parser used for mailing lists.
-func FuzzParseISO(f *testing.F) {
-	for _, seed := range []string{
-		"2024-02-29", "2023-02-29", "2024-00-10", "2024-03-00", "2024-03-01 09:00", "2024-03-01 24:00",
-		"2024-03-01T09:00:01.123456789123Z", "2024-03-01 09:00:00 -0830", "2024-03-01 09:00:00+05:",
-	} {
-		f.Add(seed)
-	}
-
-	f.Fuzz(func(t *testing.T, text string) {
-		got, isValid := parseISO(text)
-		want, err := dates.Parse(text)
-		if !isValid || err != nil {
-			return
-		}
-		a, b := got.Range(time.UTC), want.Range(time.UTC)
-		if !a.Earliest.Equal(b.Earliest) || !a.Latest.Equal(b.Latest) || a.HasZone != b.HasZone {
-			t.Errorf("parseISO(%q) = %v, want %v", text, a, b)
-		}
-	})
-}
-
 func TestSilentPipeCanBeInterrupted(t *testing.T) {
 	pipe, writer := io.Pipe()
 	defer writer.Close()

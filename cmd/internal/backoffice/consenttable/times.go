@@ -17,8 +17,7 @@ type Interval struct{ Earliest, Latest time.Time }
 
 func (i Interval) isZero() bool { return i.Earliest.IsZero() }
 
-// timeParser parses ISO 8601, dotted dates and Unix timestamps. Other formats are ambiguous, for
-// example in the order of day and month.
+// timeParser parses the times whose order of day and month is certain.
 type timeParser struct {
 	zone *time.Location
 	now  time.Time // cached clock reading, refreshed when a row is newer
@@ -36,17 +35,17 @@ func parseWritten(cell string) (written dates.Time, isNever, isValid bool) {
 	if isNull(cell) || meansNever(cell) {
 		return written, true, true
 	}
-	if written, isValid = parseISO(cell); isValid {
-		return written, false, true
-	}
 
 	if parts := dottedDate.FindStringSubmatch(cell); parts != nil {
 		iso := fmt.Sprintf("%s-%02s-%02s%s", parts[3], parts[2], parts[1], parts[4])
 		written, err := dates.Parse(iso)
 		return written, meansNever(iso), err == nil
 	}
-	written, isValid = parseNumeric(cell)
-	return written, false, isValid
+	if written, isValid = parseNumeric(cell); isValid || unorderedDate.MatchString(cell) {
+		return written, false, isValid
+	}
+	written, err := dates.Parse(cell)
+	return written, false, err == nil && !strings.Contains(cell, "CST") // Chicago, or China
 }
 
 // parseAny parses a time in the past or in the future.
@@ -107,93 +106,6 @@ func meansNever(cell string) bool {
 		strings.HasPrefix(cell, "9999-12-31")
 }
 
-// parseISO parses an ISO date with an optional time and zone. It avoids package dates, which also
-// guesses at other formats, and would account for a third of the command's CPU time.
-func parseISO(text string) (written dates.Time, isValid bool) {
-	s := digitScanner{rest: text}
-	year, month, day := s.number("", 4, 9999), s.number("-", 2, 12), s.number("-", 2, 31)
-	written.Clock = time.Date(year, time.Month(month), day, 0, 0, 0, 0, time.UTC)
-	if s.failed || month == 0 || written.Clock.Day() != day {
-		return written, false
-	}
-	if !s.skip(" ") && !s.skip("T") {
-		return written, s.rest == ""
-	}
-
-	clock := time.Duration(s.number("", 2, 23)*60+s.number(":", 2, 59)) * time.Minute
-	written.Precision = time.Minute
-	if s.skip(":") {
-		clock += time.Duration(s.number("", 2, 59))*time.Second + s.fraction()
-		written.Precision = time.Millisecond
-	}
-
-	if s.skip(" "); s.rest != "" {
-		written.Zone = time.UTC
-		clock -= s.offset()
-	}
-	written.Clock = written.Clock.Add(clock)
-	return written, !s.failed && s.rest == ""
-}
-
-// digitScanner scans a timestamp's fields, and records whether any is missing or out of range.
-type digitScanner struct {
-	rest   string
-	failed bool
-}
-
-func (s *digitScanner) skip(prefix string) (found bool) {
-	s.rest, found = strings.CutPrefix(s.rest, prefix)
-	return found
-}
-
-// number consumes prefix, followed by a fixed-width integer.
-func (s *digitScanner) number(prefix string, digits, most int) (n int) {
-	if !s.skip(prefix) || len(s.rest) < digits {
-		s.failed = true
-		return 0
-	}
-
-	for _, c := range []byte(s.rest[:digits]) {
-		s.failed = s.failed || !isDigit(c)
-		n = n*10 + int(c-'0')
-	}
-	s.rest = s.rest[digits:]
-	s.failed = s.failed || n > most
-	return n
-}
-
-// fraction reads the fraction of a second, if there is one.
-func (s *digitScanner) fraction() (fraction time.Duration) {
-	if !s.skip(".") {
-		return 0
-	}
-
-	for unit := time.Second / 10; s.rest != "" && isDigit(s.rest[0]); unit /= 10 {
-		fraction += time.Duration(s.rest[0]-'0') * unit
-		s.rest = s.rest[1:]
-	}
-	return fraction
-}
-
-// offset reads a zone: Z, UTC, +01, +0100 or +01:00.
-func (s *digitScanner) offset() time.Duration {
-	if s.skip("Z") || s.skip("UTC") {
-		return 0
-	}
-
-	sign, unit := "+", time.Minute
-	if strings.HasPrefix(s.rest, "-") {
-		sign, unit = "-", -time.Minute
-	}
-	minutes := s.number(sign, 2, 14) * 60
-	if s.skip(":") || s.rest != "" {
-		minutes += s.number("", 2, 59)
-	}
-	return time.Duration(minutes) * unit
-}
-
-func isDigit(c byte) bool { return c >= '0' && c <= '9' }
-
 // parseNumeric parses a Unix time from 2001 to 2286, in seconds to nanoseconds, or a compact time
 // such as 20230525101112. Package dates rejects Unix times that are over a year ahead, as the end
 // of a consent may be.
@@ -208,8 +120,8 @@ func parseNumeric(cell string) (written dates.Time, isValid bool) {
 	switch len(whole) - secondsDigits {
 	case 0, 3, 6, 9:
 		seconds, err := strconv.ParseInt(whole[:secondsDigits], 10, 64)
-		rest := digitScanner{rest: "." + whole[secondsDigits:] + fraction}
-		at := time.Unix(seconds, 0).Add(rest.fraction()).UTC()
+		rest, _ := time.ParseDuration("0." + whole[secondsDigits:] + fraction + "s") // only digits
+		at := time.Unix(seconds, 0).Add(rest).UTC()
 		return dates.Time{Clock: at, Precision: time.Millisecond, Zone: time.UTC}, err == nil
 	}
 	written, err := dates.NewColumn(dates.UnknownOrder).Read(cell)
