@@ -70,7 +70,7 @@ func applySettings(c *Context, root, cmd *cobra.Command) error {
 	if path := environment["config"]; path != "" && !cmd.Flags().Changed("config") {
 		c.Config = path
 	}
-	var fromFile map[string]any
+	var fromFile map[string]yaml.Node
 	if c.Config != "" {
 		var err error
 		if fromFile, err = readSettings(c.Config, known); err != nil {
@@ -84,7 +84,7 @@ func applySettings(c *Context, root, cmd *cobra.Command) error {
 			if err := setFlag(flag, value); err != nil {
 				return UsageErrorf("%s: %w", EnvironmentPrefix+strings.ToUpper(name), err)
 			}
-		} else if err := setFlag(flag, fromFile[name]); err != nil {
+		} else if err := setFlagFromFile(flag, fromFile[name]); err != nil {
 			return UsageErrorf("%s: %s: %w", c.Config, name, err)
 		}
 	}
@@ -110,20 +110,22 @@ func environmentSettings(variables, known []string) map[string]string {
 }
 
 // readSettings parses a config file. It rejects unknown keys, which may be typos.
-func readSettings(path string, known []string) (map[string]any, error) {
+func readSettings(path string, known []string) (map[string]yaml.Node, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return nil, UsageErrorf("failed to read the settings in %s: %w", path, err)
 	}
-	var settings map[string]any
+
+	// Nodes keep the values as they are written: the tenant 0010 isn't the number 8.
+	var settings map[string]yaml.Node
 	if err := yaml.Unmarshal(text, &settings); err != nil {
 		return nil, UsageErrorf("failed to read the settings in %s: %w", path, err)
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(settings)) {
 		// Settings are flat. Report the first nested key with its parent, such as tls.cert.
-		if nested, _ := settings[key].(map[string]any); len(nested) > 0 {
-			key += "." + slices.Min(slices.Collect(maps.Keys(nested)))
+		if nested := settings[key]; nested.Kind == yaml.MappingNode && len(nested.Content) > 0 {
+			key += "." + nested.Content[0].Value
 		}
 		if key == "config" || !slices.Contains(known, key) {
 			return nil, UsageErrorf("%s: unknown setting %q: choose %s", path, key,
@@ -184,41 +186,43 @@ func SettingNames(root *cobra.Command) []string {
 
 func settingName(flag string) string { return strings.ReplaceAll(flag, "-", "_") }
 
-// setFlag sets flag from an environment or config file value. Lists in the environment are
-// comma-separated.
-func setFlag(flag *pflag.Flag, value any) error {
-	switch value := value.(type) {
-	case nil:
-		return nil
-
-	case []any:
-		list, ok := flag.Value.(pflag.SliceValue)
-		if !ok {
-			return fmt.Errorf("expected a single value, got the list %v", value)
-		}
-		if len(value) == 0 {
-			return errors.New("the list is empty: add a value, or remove the setting")
-		}
-
-		items := make([]string, 0, len(value))
-		for _, item := range value {
-			items = append(items, fmt.Sprint(item))
-		}
-		return list.Replace(items)
-
-	case map[string]any, map[any]any:
-		return fmt.Errorf("expected a single value, got the mapping %v", value)
-
-	default:
-		text := fmt.Sprint(value)
-		if list, ok := flag.Value.(pflag.SliceValue); ok {
-			return list.Replace(strings.Split(text, ","))
-		}
-		if err := flag.Value.Set(text); err != nil {
-			return valueError(flag, text, err)
-		}
-		return nil
+// setFlag sets flag from a single value. The items of a list are comma-separated.
+func setFlag(flag *pflag.Flag, text string) error {
+	if list, ok := flag.Value.(pflag.SliceValue); ok {
+		return list.Replace(strings.Split(text, ","))
 	}
+	if err := flag.Value.Set(text); err != nil {
+		return valueError(flag, text, err)
+	}
+	return nil
+}
+
+// setFlagFromFile sets flag from a value of the config file, unless the value is missing or null.
+func setFlagFromFile(flag *pflag.Flag, value yaml.Node) error {
+	if value.Kind == yaml.AliasNode {
+		value = *value.Alias
+	}
+	list, takesList := flag.Value.(pflag.SliceValue)
+
+	switch {
+	case value.IsZero(), value.ShortTag() == "!!null":
+		return nil
+	case value.Kind == yaml.ScalarNode:
+		return setFlag(flag, value.Value)
+	case value.Kind == yaml.MappingNode:
+		return errors.New("expected a single value, got a mapping")
+	}
+
+	var items []string
+	switch err := value.Decode(&items); {
+	case !takesList:
+		return fmt.Errorf("expected a single value, got the list %v", items)
+	case err != nil:
+		return err
+	case len(items) == 0:
+		return errors.New("the list is empty: add a value, or remove the setting")
+	}
+	return list.Replace(items)
 }
 
 // Kubernetes injects environment variables for each Service in the namespace. For a Service named
