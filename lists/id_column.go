@@ -68,10 +68,7 @@ func (r *Reader) ConfirmColumn(ctx context.Context, records Records, use ColumnU
 			surveys = append(surveys, &columnSurvey{lookup: lookup, use: use, file: f, guess: guess})
 		}
 
-		rewind := r.recordStream(f)
-		err = surveys[at].addFile(ctx, f, guess.rivals)
-		rewind()
-		if err != nil {
+		if err := surveys[at].addFile(ctx, f, guess.rivals); err != nil {
 			return err
 		}
 	}

@@ -152,7 +152,8 @@ type Options struct {
 	Separator string
 	// NoHeader declares that the first row of a table is data. Columns are then named by position.
 	NoHeader bool
-	// Encoding is utf-8, windows-1252 or utf-16. If it is empty, it is detected for each file.
+	// Encoding names the encoding of text files without a byte order mark, such as windows-1252. If
+	// it is empty, they must be UTF-8.
 	Encoding string
 	// SubjectsOnly reads only the ids of CSV, without events. A file with one column may then lack a
 	// header.
@@ -162,8 +163,8 @@ type Options struct {
 	KeepBlank bool
 	// Unmarked disables Row.Duplicate, so that memory use doesn't depend on the length of the list.
 	Unmarked bool
-	// Stdin is the input for the path "-". Its encoding is detected from the first 64 KiB, because
-	// it can be read only once.
+	// Stdin is the input for the path "-". Open reads it to its end, and buffers it, so that it is
+	// validated like a file.
 	Stdin io.Reader
 	// MaxUnpacked limits the total uncompressed size of all ZIPs and workbooks, in bytes. If it is
 	// 0, only the compression ratio is limited.

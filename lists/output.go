@@ -129,7 +129,7 @@ func (o *Output) NewWriter(w io.Writer, isASCII bool, added ...string) (*OutputW
 	if len(added) > 0 {
 		encoding = textfile.UTF8
 	}
-	if encoded := newEncoder(w, encoding); encoded != nil {
+	if encoded := textfile.NewEncoder(w, encoding); encoded != nil {
 		w = encoded
 		out.end = encoded
 	} else if !isASCII {

@@ -387,16 +387,18 @@ func (r *Reader) completeRow(row *Row, f *file) {
 	r.seen[key] = struct{}{}
 }
 
-// Rewind makes Next start again at the first row. It returns false, and does nothing, if one of the
-// lists can be read only once.
-func (r *Reader) Rewind() (bool, error) {
-	if slices.ContainsFunc(r.files, func(f *file) bool { return f.stream != nil }) {
-		return false, nil
-	}
+// Reset makes Next start again at the first row.
+func (r *Reader) Reset() error {
 	err := r.closeRows()
 	r.current, r.number, r.read, r.duplicates = 0, 0, 0, 0
 	r.uneven = unevenRows{}
 	clear(r.seen)
+	return err
+}
+
+// Rewind is like Reset, and reports whether it succeeded.
+func (r *Reader) Rewind() (bool, error) {
+	err := r.Reset()
 	return err == nil, err
 }
 

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/consentd/consentd/internal/lib/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -129,11 +128,6 @@ func (t *tableRows) read(row *Row, rec textfile.Record) {
 
 	cells = t.file.completeCells(cells)
 	row.Fields = cells
-	if !textfile.IsValid(cells, t.file.encoding) {
-		t.readDenials(row, errEncoding)
-		return
-	}
-
 	t.readCells(row, cells)
 	if row.Err == nil && slices.ContainsFunc(row.Events, isConsent) && t.hasRemark(row) {
 		row.keepDenials(errBesideAddress)
@@ -278,18 +272,10 @@ func joinCells(cells []string, columns int) []string {
 	return joined
 }
 
-// readDenials reads a row that isn't reliable, for example because of bytes in another encoding.
-// Only its opt-outs are used, and only if the id can be read.
+// readDenials reads a row that isn't reliable, such as one with too many cells. Only its opt-outs
+// are used.
 func (t *tableRows) readDenials(row *Row, why error) {
-	cells := make([]string, len(row.Fields))
-	for i, cell := range row.Fields {
-		cells[i] = strings.ToValidUTF8(cell, "\uFFFD")
-	}
-	row.Fields = cells
-	t.readCells(row, cells)
-	if strings.ContainsRune(row.Subject, utf8.RuneError) {
-		row.Subject, row.Events = "", nil
-	}
+	t.readCells(row, row.Fields)
 	row.keepDenials(why)
 }
 

@@ -1,257 +1,200 @@
-// Package textfile reads text files in common encodings as lines, delimited rows or JSON values.
-// Memory use is bounded by the longest row.
+// Package textfile reads text files as lines, delimited rows or JSON values. Memory use is bounded
+// by the longest row.
+//
+// Text is UTF-8, or UTF-16 with a byte order mark, unless the caller names another encoding. The
+// bytes of a file don't reveal its code page, and a wrong guess would turn one id into another.
 package textfile
 
 import (
 	"bufio"
 	"bytes"
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
 	"unicode/utf8"
+
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/htmlindex"
+	"golang.org/x/text/encoding/ianaindex"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-// Supported encodings.
+// The encodings that a byte order mark identifies.
 const (
-	UTF8    = "utf-8"
-	UTF16   = "utf-16"
-	Windows = "windows-1252"
+	UTF8  = "utf-8"
+	UTF16 = "utf-16"
 )
 
 // BOM is the byte order mark of UTF-8.
 const BOM = "\xef\xbb\xbf"
 
-// ParseEncoding returns the named encoding. As in browsers, Latin-1 is treated as Windows-1252,
-// which is a superset of its printable characters.
+// ParseEncoding validates the name of an encoding, and returns it in the form that the other
+// functions take. It knows the names of the WHATWG and of IANA. The empty name is UTF8.
 func ParseEncoding(name string) (string, error) {
-	switch strings.ToLower(name) {
-	case "":
-		return "", nil
-	case "utf-8", "utf8":
-		return UTF8, nil
-	case "utf-16", "utf16":
+	normalized := strings.ToLower(strings.TrimSpace(name))
+	if normalized == "utf16" {
 		return UTF16, nil
-	case "windows-1252", "cp1252", "iso-8859-1", "latin1":
-		return Windows, nil
 	}
-	return "", fmt.Errorf("unknown encoding %q: use %s, %s or %s", name, UTF8, Windows, UTF16)
+
+	switch lookup(normalized) {
+	case nil:
+		return "", fmt.Errorf("unknown encoding %q: use a name such as utf-8, windows-1252, "+
+			"windows-1250, macintosh or shift_jis", name)
+	case unicode.UTF8:
+		return UTF8, nil
+	}
+	return normalized, nil
 }
 
-// SampleBytes is the number of bytes that are inspected if a file can't be read twice.
-const SampleBytes = 64 << 10
-
-// bomEncoding returns the encoding that a byte order mark identifies, or "" without a mark.
-func bomEncoding(start []byte) string {
-	switch {
-	case bytes.HasPrefix(start, []byte(BOM)):
-		return UTF8
-	case bytes.HasPrefix(start, []byte("\xff\xfe")), bytes.HasPrefix(start, []byte("\xfe\xff")):
-		return UTF16
+// lookup returns the named encoding, or nil. As in browsers, Latin-1 is Windows-1252, which is a
+// superset of its printable characters.
+func lookup(name string) encoding.Encoding {
+	if name == UTF16 { // the indexes would assume a byte order
+		return unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM)
 	}
-	return ""
+	if found, err := htmlindex.Get(cmp.Or(name, UTF8)); err == nil {
+		return found
+	}
+	found, _ := ianaindex.IANA.Encoding(name) // nil on error
+	return found
 }
 
-// ErrNoText is returned for a file with binary data.
-var ErrNoText = errors.New("not a text file: save it as CSV")
+// EncodingError is returned for a file that isn't in its encoding.
+type EncodingError struct {
+	Line     int
+	Encoding string
+}
 
-// DetectEncoding returns the stated encoding, or else detects it, and reports whether there is a
-// byte order mark. It rejects files that aren't plain text.
-func DetectEncoding(in io.Reader, stated string) (encoding string, hasBOM bool, err error) {
-	text := bufio.NewReaderSize(in, SampleBytes)
-	start, err := text.Peek(SampleBytes)
+// Error returns the line and the remedies of a command that reads tables.
+func (e *EncodingError) Error() string {
+	problem := "isn't UTF-8"
+	remedy := "name its encoding, such as --encoding windows-1252"
+	switch e.Encoding {
+	case UTF8:
+	case UTF16:
+		problem = "has no byte order mark"
+		remedy = "name the byte order with --encoding utf-16le or utf-16be"
+	default:
+		problem, remedy = "isn't "+e.Encoding, "correct --encoding"
+	}
+	return fmt.Sprintf(`line %d %s: save the file as UTF-8 ("CSV UTF-8" in Excel), or %s. %s`,
+		e.Line, problem, remedy, nothingUsed)
+}
+
+const nothingUsed = "Nothing was recorded or written, not even the opt-outs, because their ids " +
+	"may be misread"
+
+// errIsUTF8 is returned if a code page is named for UTF-8 text. That happens if only one of several
+// files needs the code page.
+var errIsUTF8 = WrongEncoding.Wrap(errors.New("the file is UTF-8, but --encoding names another " +
+	"encoding: pass the file without that flag, or save all files as UTF-8. " + nothingUsed))
+
+// DecodeStream returns a text as UTF-8, without its byte order mark. The mark overrides the named
+// encoding. Bytes that the encoding lacks yield invalid UTF-8, so that the caller can reject one
+// line and continue.
+func DecodeStream(in io.Reader, name string) io.Reader {
+	fallback := transform.Transformer(transform.Nop)
+	if named := lookup(name); named != unicode.UTF8 {
+		fallback = &strictDecoder{Transformer: named.NewDecoder()}
+	}
+	return transform.NewReader(bufio.NewReaderSize(in, SampleBytes), unicode.BOMOverride(fallback))
+}
+
+// Decode is like DecodeStream, but the reader fails with an *EncodingError at the first bytes that
+// the encoding lacks.
+func Decode(in io.Reader, name string) io.Reader {
+	text := transform.NewReader(DecodeStream(in, name), encoding.UTF8Validator)
+	return &lineCounter{text: text, encoding: cmp.Or(name, UTF8)}
+}
+
+// lineCounter adds the line number to a decoding error.
+type lineCounter struct {
+	text     io.Reader
+	encoding string
+	lf, cr   int // a file may end its lines with either or both
+}
+
+func (c *lineCounter) Read(p []byte) (int, error) {
+	n, err := c.text.Read(p)
+
+	// UTF-16 without a byte order mark may be valid UTF-8, with a NUL beside each letter.
+	if c.lf+c.cr == 0 {
+		if at := bytes.IndexAny(p[:n], "\x00\r\n"); at >= 0 && p[at] == 0 {
+			n, err = 0, encoding.ErrInvalidUTF8
+		}
+	}
+	c.lf += bytes.Count(p[:n], []byte("\n"))
+	c.cr += bytes.Count(p[:n], []byte("\r"))
+
+	if errors.Is(err, encoding.ErrInvalidUTF8) || errors.Is(err, unicode.ErrMissingBOM) {
+		err = WrongEncoding.Wrap(&EncodingError{Line: max(c.lf, c.cr) + 1, Encoding: c.encoding})
+	}
+	return n, err
+}
+
+// strictDecoder exposes the signs of a wrong encoding, which the decoders of x/text never report.
+type strictDecoder struct {
+	transform.Transformer
+
+	isNotUTF8, hasNonASCII bool   // of the input so far
+	partial                []byte // the input's last bytes, if they begin a UTF-8 character
+}
+
+// Transform implements transform.Transformer.
+func (d *strictDecoder) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
+	written, read, err = d.Transformer.Transform(dst, src, atEOF)
+
+	// The decoder has replaced unknown bytes with U+FFFD, which would pass for valid text.
+	for before := range bytes.SplitAfterSeq(dst[:written], []byte("\uFFFD")) {
+		if bytes.HasSuffix(before, []byte("\uFFFD")) {
+			before[len(before)-1] = 0xff
+		}
+	}
+
+	if !d.isNotUTF8 {
+		input := append(d.partial, src[:read]...) //nolint:gocritic // reuses the buffer
+		valid, _, invalid := encoding.UTF8Validator.Transform(input, input, atEOF && err == nil)
+		d.isNotUTF8 = errors.Is(invalid, encoding.ErrInvalidUTF8)
+		d.hasNonASCII = d.hasNonASCII || utf8.RuneCount(input[:valid]) < valid
+		d.partial = append(input[:0], input[valid:]...)
+	}
+	if atEOF && err == nil && d.hasNonASCII && !d.isNotUTF8 {
+		err = errIsUTF8
+	}
+	return written, read, err
+}
+
+// Validate reads a file to its end, and returns an error unless it is plain text that Decode
+// accepts. It returns the encoding in which to write a copy, and whether the file has a byte order
+// mark.
+func Validate(in io.Reader, name string) (_ string, hasBOM bool, _ error) {
+	file := bufio.NewReaderSize(in, SampleBytes)
+	start, err := file.Peek(SampleBytes)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", false, err
 	}
-
-	content := strings.TrimLeft(strings.TrimPrefix(string(start), BOM), " \t\r\n")
-	for _, s := range signatures {
-		// Markup tags are case-insensitive.
-		isTag := s.start[0] == '<' && len(content) >= len(s.start) &&
-			strings.EqualFold(content[:len(s.start)], s.start)
-		if isTag || strings.HasPrefix(content, s.start) {
-			return "", false, s.err
-		}
+	if err := CheckSignature(start); err != nil {
+		return "", false, err
 	}
-
-	marked := bomEncoding(start)
-	encoding = cmp.Or(stated, marked)
-	if encoding != "" {
-		return encoding, marked != "", nil
-	}
-
-	var zeros [2]int // in UTF-16, every other byte of ASCII letters is 0
-	for i, c := range start {
-		if c == 0 {
-			zeros[i%2]++
-		}
-	}
-	if max(zeros[0], zeros[1]) > len(start)/4 && min(zeros[0], zeros[1]) == 0 {
-		return "", false,
-			fmt.Errorf("%w: found UTF-16 without a byte order mark", ErrNoText)
-	}
-
-	encoding, err = guessEncoding(text)
-	return encoding, false, err
-}
-
-// guessEncoding scans an entire file that has no byte order mark, in constant memory. It assumes
-// UTF-8 with some corrupt rows if valid UTF-8 characters outnumber invalid bytes, and Windows-1252
-// otherwise. This works because Windows-1252 umlauts are hardly ever valid UTF-8.
-func guessEncoding(in *bufio.Reader) (string, error) {
-	var counts encodingCounts
-	for {
-		text, err := in.Peek(in.Size())
-		isLast := errors.Is(err, io.EOF)
-		if err != nil && !isLast {
-			return "", err
-		}
-
-		_, _ = in.Discard(counts.add(text, isLast)) // can't fail for buffered bytes
-		if isLast {
-			return counts.encoding()
-		}
-	}
-}
-
-// encodingCounts accumulates byte statistics for encoding detection.
-type encodingCounts struct {
-	valid   int // UTF-8 characters beyond ASCII
-	invalid int // bytes that aren't valid UTF-8
-	words   nonASCIIRuns
-}
-
-// add scans a chunk, and returns the number of bytes consumed. An incomplete trailing rune is left
-// for the next chunk, unless isLast is set.
-func (c *encodingCounts) add(text []byte, isLast bool) (used int) {
-	for used < len(text) {
-		rest := text[used:]
-		if ascii := asciiPrefix(rest); ascii > 0 {
-			c.words.add(0)
-			used += ascii
-			continue
-		}
-		if !isLast && !utf8.FullRune(rest) {
-			break
-		}
-
-		_, size := utf8.DecodeRune(rest)
-		if size == 1 {
-			c.invalid++
-			c.words.add(rest[0])
-		} else {
-			c.valid++
-			// Count this as a non-ASCII character too, because text in a legacy encoding can be
-			// valid UTF-8 by chance.
-			c.words.add(utf8.RuneSelf)
-		}
-		used += size
-	}
-	return used
-}
-
-// encoding picks UTF-8 or Windows-1252 from the statistics, or fails if the input looks like
-// another encoding. Call it after the last add.
-func (c *encodingCounts) encoding() (string, error) {
-	c.words.add(0)
 
 	switch {
-	case c.invalid <= c.valid:
-		return UTF8, nil
-	case c.words.long > c.words.short:
-		return "", errors.New("unsupported text encoding: save the file as UTF-8")
-	default:
-		return Windows, nil
+	case bytes.HasPrefix(start, []byte(BOM)):
+		name, hasBOM = UTF8, true
+	case bytes.HasPrefix(start, []byte("\xff\xfe")), bytes.HasPrefix(start, []byte("\xfe\xff")):
+		name, hasBOM = UTF16, true
 	}
+	_, err = io.Copy(io.Discard, Decode(file, name))
+	return name, hasBOM, err
 }
 
-// asciiPrefix returns the number of ASCII bytes at the start of a text.
-func asciiPrefix(text []byte) int {
-	const wordBytes, highBits = 8, 0x8080808080808080
-
-	n := 0
-	for n+wordBytes <= len(text) && binary.LittleEndian.Uint64(text[n:])&highBits == 0 {
-		n += wordBytes
+// NewEncoder returns a writer that converts UTF-8 to the named encoding, or nil for UTF8. UTF16
+// gets a byte order mark.
+func NewEncoder(w io.Writer, name string) *transform.Writer {
+	if name == UTF8 || name == "" {
+		return nil
 	}
-	for n < len(text) && text[n] < utf8.RuneSelf {
-		n++
-	}
-	return n
+	return transform.NewWriter(w, lookup(name).NewEncoder())
 }
-
-// nonASCIIRuns counts the bytes outside ASCII by the length of their runs. Accented letters in
-// Western European languages are single or in pairs, while Cyrillic, Greek or Asian encodings
-// produce whole words of such bytes.
-type nonASCIIRuns struct {
-	// long and short count the bytes in long and short sequences of non-ASCII bytes. A sequence is
-	// long if at least 4 of its bytes differ from the preceding byte.
-	long, short  int
-	run, changes int
-	last         byte
-}
-
-func (r *nonASCIIRuns) add(b byte) {
-	const wordLength = 4
-	if b >= utf8.RuneSelf {
-		if r.run++; b != r.last {
-			r.changes++
-		}
-		r.last = b
-		return
-	}
-	if r.changes >= wordLength {
-		r.long += r.run
-	} else {
-		r.short += r.run
-	}
-	r.run, r.changes, r.last = 0, 0, 0
-}
-
-// IsValid reports whether the cells of a row were decoded without errors. Decoders replace
-// invalid bytes by U+FFFD. UTF-8 isn't decoded, so it is validated here.
-func IsValid(cells []string, encoding string) bool {
-	isValid := utf8.ValidString
-	if encoding != UTF8 {
-		isValid = func(text string) bool { return !strings.ContainsRune(text, utf8.RuneError) }
-	}
-
-	for _, cell := range cells {
-		if !isValid(cell) {
-			// Retry with the cells joined, in case a delimiter split a multibyte character.
-			return isValid(strings.Join(cells, ""))
-		}
-	}
-	return true
-}
-
-// signatures lists the magic bytes of unsupported formats, which are rejected regardless of file
-// extension.
-var signatures = []struct {
-	start string // matched case-insensitively if it is a markup tag
-	err   error
-}{
-	// Password-protected workbooks use the same container as pre-2007 .xls files.
-	{"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1", LegacyWorkbook.Wrap(
-		errors.New(".xls and password-protected workbooks " +
-			"aren't supported: save as .xlsx without a password, or as CSV"))},
-	{"%PDF-", PDF.Wrap(errors.New("PDF files aren't supported: export the list as CSV"))},
-	{"\xff\xd8\xff", errPicture}, {"\x89PNG", errPicture}, {"GIF8", errPicture},
-	{"\x1f\x8b", Compressed.Wrap(
-		errors.New("gzip files aren't supported: decompress the file first"))},
-	{"7z\xbc\xaf\x27\x1c", Compressed.Wrap(
-		errors.New("7-Zip files aren't supported: decompress the file first"))},
-	{"Rar!\x1a", Compressed.Wrap(
-		errors.New("RAR files aren't supported: decompress the file first"))},
-	{"{\\rtf", RTF.Wrap(
-		errors.New("RTF documents aren't supported: save the list as CSV"))},
-	{"<!doctype", errMarkup}, {"<html", errMarkup}, {"<table", errMarkup}, {"<?xml", errMarkup},
-	{"<meta", errMarkup},
-}
-
-var errPicture = Image.Wrap(errors.New("images aren't supported: use a CSV or .xlsx file"))
-
-// errMarkup is returned for web pages and XML, which some tools export with the extension .xls.
-var errMarkup = OtherSpreadsheet.Wrap(errors.New(
-	"HTML and XML aren't supported: open the file in a spreadsheet, and save it as .xlsx or CSV"))

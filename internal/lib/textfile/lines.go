@@ -8,14 +8,15 @@ import (
 	"io"
 	"slices"
 
-	"golang.org/x/text/encoding/charmap"
-	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 )
 
 // RowBytes is the maximum size of a row, so that memory stays small whatever a file contains. The
 // longest known cells are Mailchimp's notes, with a few thousand bytes.
 const RowBytes = 256 << 10
+
+// SampleBytes is the size of the start of a file, from which its format is determined.
+const SampleBytes = 64 << 10
 
 // ErrRowTooLong is returned for a row longer than RowBytes.
 var ErrRowTooLong = fmt.Errorf("the row is longer than %d KiB", RowBytes>>10)
@@ -36,29 +37,10 @@ type Lines struct {
 	buffer  []byte // assembles lines too long for the bufio.Reader
 }
 
-// NewLines returns a line reader that decodes the given encoding and skips any byte order mark. If
-// crEndsLine is set, a lone CR is treated as LF.
+// NewLines returns the lines of the text that Decode yields. If crEndsLine is set, a lone CR is
+// treated as LF.
 func NewLines(in io.Reader, encoding string, crEndsLine bool) (*Lines, error) {
-	encoded := bufio.NewReaderSize(in, SampleBytes)
-	start, err := encoded.Peek(len(BOM))
-	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
-	}
-	text, mark := io.Reader(encoded), bomEncoding(start)
-	switch {
-	case encoding == Windows:
-		text = transform.NewReader(text, charmap.Windows1252.NewDecoder())
-	case encoding == UTF16 && mark != UTF16:
-		return nil, errors.New(
-			"missing UTF-16 byte order mark: save the file as UTF-8")
-	case encoding == UTF16:
-		decoder := unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder()
-		text = transform.NewReader(text, decoder)
-	case mark == UTF8:
-		if _, err := encoded.Discard(len(BOM)); err != nil {
-			return nil, err
-		}
-	}
+	text := Decode(in, encoding)
 	if crEndsLine {
 		text = transform.NewReader(text, crReplacer{})
 	}

@@ -22,6 +22,7 @@ const (
 	UnreadableOptOuts
 	OptOutsWithoutIDs
 	DuplicateColumn
+	WrongEncoding
 )
 
 type problemError struct {

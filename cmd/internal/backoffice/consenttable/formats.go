@@ -53,10 +53,6 @@ func newCellReader(lines *textfile.Lines, parser *rowParser) (_ cellReader, titl
 			"such as with jq -c '.[]'")
 	case bytes.Contains(text, []byte("\n{\"")):
 		return objects, 0, nil // the reader reports the lines above the first object
-	case header.found == 0:
-		if _, _, err := textfile.DetectEncoding(bytes.NewReader(start), ""); err != nil {
-			return nil, 0, err
-		}
 	}
 
 	rows, err := newCSVReader(lines, header, columns)

@@ -88,9 +88,8 @@ var compressors = map[string]string{
 	"\x04\x22\x4d\x18": "lz4",
 }
 
-// decode returns a line reader for file, which may be gzipped. It assumes UTF-8 unless the file
-// starts with a UTF-16 byte order mark, as PowerShell output does.
-func decode(file io.Reader) (*textfile.Lines, error) {
+// decode returns a line reader for file, which may be gzipped.
+func decode(file io.Reader, encoding string) (*textfile.Lines, error) {
 	text := bufio.NewReaderSize(file, textfile.SampleBytes)
 	signature, _ := text.Peek(len(textfile.GzipSignature)) // errors surface in the next Peek
 	if string(signature) == textfile.GzipSignature {
@@ -113,13 +112,12 @@ func decode(file io.Reader) (*textfile.Lines, error) {
 		}
 	}
 
-	encoding := textfile.UTF8
-	switch {
-	case bytes.HasPrefix(start, []byte("\xff\xfe")), bytes.HasPrefix(start, []byte("\xfe\xff")):
-		encoding = textfile.UTF16
-	case bytes.HasPrefix(start, []byte("PK\x03\x04")), bytes.HasPrefix(start, []byte("PAR1")):
+	if bytes.HasPrefix(start, []byte("PK\x03\x04")) || bytes.HasPrefix(start, []byte("PAR1")) {
 		return nil, errors.New("ZIP, Excel and Parquet files aren't supported: export the table " +
 			"as CSV, TSV or JSON Lines")
+	}
+	if err := textfile.CheckSignature(start); err != nil {
+		return nil, err
 	}
 
 	// Detect CR-only line endings. Otherwise the whole file would be read as one header line.

@@ -17,6 +17,8 @@ import (
 type Input struct {
 	Paths []string // "-" is Stdin
 	Stdin io.Reader
+	// Encoding is the result of textfile.ParseEncoding, for files without a byte order mark.
+	Encoding string
 	// Progress is called periodically with the rows and bytes read. The total is 0 for a pipe.
 	Progress func(rows int, done, total int64)
 	// ForComparison is set if the table won't be imported. Consents then need no proof, and
@@ -137,7 +139,7 @@ func (r *reader) readFile(ctx context.Context, file int) error {
 	content := open(ctx, r.in.Paths[file], r.in.Stdin)
 	defer content.Close() //nolint:errcheck // read-only
 
-	lines, err := decode(countingReader{content, &r.done})
+	lines, err := decode(countingReader{content, &r.done}, r.in.Encoding)
 	if err != nil {
 		return err
 	}

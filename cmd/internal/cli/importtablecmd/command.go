@@ -145,7 +145,12 @@ func openJob(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) (_ *j
 		return nil, cli.UsageErrorf("%w", err)
 	}
 
-	in := consenttable.Input{Paths: paths, Stdin: c.Stdin, ForComparison: f.compare}
+	in := consenttable.Input{
+		Paths:         paths,
+		Stdin:         c.Stdin,
+		Encoding:      f.encoding,
+		ForComparison: f.compare,
+	}
 	table, err := readTable(ctx, c, in, layout, pol)
 	if err != nil {
 		return nil, err

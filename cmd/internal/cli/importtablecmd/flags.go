@@ -9,6 +9,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/backoffice/consenttable"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/cmd/internal/cli/tableflags"
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
@@ -17,18 +18,20 @@ import (
 )
 
 type flags struct {
-	layout  consenttable.Layout // populated by flags
-	answers []string
-	at      string
-	zone    timeflag.Timezone
-	dryRun  bool
-	compare bool
-	undo    string
+	layout   consenttable.Layout // populated by flags
+	answers  []string
+	at       string
+	zone     timeflag.Timezone
+	encoding string
+	dryRun   bool
+	compare  bool
+	undo     string
 }
 
 func (f *flags) add(set *pflag.FlagSet) {
 	l := &f.layout
 
+	tableflags.AddEncoding(set, &f.encoding)
 	singleVar(set, &l.ID, "id", "`COLUMN` with the person's id")
 	set.BoolVar(&l.LiteralIDs, "literal-ids", false,
 		"declare that ids that look damaged, such as 1.002, are spelled as in your application")

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/lib/suggest"
 	"github.com/consentd/consentd/internal/lib/yamldoc"
+	"github.com/consentd/consentd/internal/lib/yamlfile"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -83,11 +83,11 @@ func (r *runner) read(path string) ([]byte, error) {
 	}
 	defer in.Close() //nolint:errcheck // read-only
 
-	text, err := io.ReadAll(io.LimitReader(in, cli.MaxPolicyBytes+1))
-	if len(text) > cli.MaxPolicyBytes {
-		return nil, fmt.Errorf("%s exceeds the size limit of 1 MiB: split it", path)
+	text, err := yamlfile.Read(in)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return text, err
+	return text, nil
 }
 
 // loadPolicy returns the policy of a file in dir, or records why there is none.

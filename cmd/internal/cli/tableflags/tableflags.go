@@ -18,6 +18,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/backoffice/listaudit"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/lists"
 )
 
@@ -33,6 +34,15 @@ func Add(flags *pflag.FlagSet, o *lists.Options) {
 		})
 	flags.BoolVar(&o.NoHeader, "no-header", false,
 		"treat the first row as data (default: auto-detect)")
+}
+
+// AddEncoding adds --encoding, bound to name.
+func AddEncoding(flags *pflag.FlagSet, name *string) {
+	flags.Func("encoding", "`NAME` of the encoding of files without a byte order mark, such as "+
+		"windows-1252, macintosh or shift_jis (default: utf-8)", func(text string) (err error) {
+		*name, err = textfile.ParseEncoding(text)
+		return err
+	})
 }
 
 // AddFurther adds --also-column, bound to o.
