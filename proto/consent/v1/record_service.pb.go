@@ -141,6 +141,59 @@ func (ChoiceProblem) EnumDescriptor() ([]byte, []int) {
 	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{1}
 }
 
+// IgnoredCause says why a consent may be older than an opt-out.
+type IgnoredCause int32
+
+const (
+	IgnoredCause_IGNORED_CAUSE_UNSPECIFIED IgnoredCause = 0
+	// A consent with the same reference precedes an opt-out or another blocking event. A new consent
+	// needs a new reference.
+	IgnoredCause_IGNORED_CAUSE_ENDED_REFERENCE IgnoredCause = 1
+	// The consent has no time, and lacks a request id or a reference too. Send its occurred_at.
+	IgnoredCause_IGNORED_CAUSE_MISSING_TIME IgnoredCause = 2
+)
+
+// Enum value maps for IgnoredCause.
+var (
+	IgnoredCause_name = map[int32]string{
+		0: "IGNORED_CAUSE_UNSPECIFIED",
+		1: "IGNORED_CAUSE_ENDED_REFERENCE",
+		2: "IGNORED_CAUSE_MISSING_TIME",
+	}
+	IgnoredCause_value = map[string]int32{
+		"IGNORED_CAUSE_UNSPECIFIED":     0,
+		"IGNORED_CAUSE_ENDED_REFERENCE": 1,
+		"IGNORED_CAUSE_MISSING_TIME":    2,
+	}
+)
+
+func (x IgnoredCause) Enum() *IgnoredCause {
+	p := new(IgnoredCause)
+	*p = x
+	return p
+}
+
+func (x IgnoredCause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (IgnoredCause) Descriptor() protoreflect.EnumDescriptor {
+	return file_consent_v1_record_service_proto_enumTypes[2].Descriptor()
+}
+
+func (IgnoredCause) Type() protoreflect.EnumType {
+	return &file_consent_v1_record_service_proto_enumTypes[2]
+}
+
+func (x IgnoredCause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use IgnoredCause.Descriptor instead.
+func (IgnoredCause) EnumDescriptor() ([]byte, []int) {
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{2}
+}
+
 // PermissionState is the recorded state of a consent. Expiry isn't a state, because it is computed
 // for each check. The names come from the W3C Data Privacy Vocabulary.
 type PermissionState int32
@@ -185,11 +238,11 @@ func (x PermissionState) String() string {
 }
 
 func (PermissionState) Descriptor() protoreflect.EnumDescriptor {
-	return file_consent_v1_record_service_proto_enumTypes[2].Descriptor()
+	return file_consent_v1_record_service_proto_enumTypes[3].Descriptor()
 }
 
 func (PermissionState) Type() protoreflect.EnumType {
-	return &file_consent_v1_record_service_proto_enumTypes[2]
+	return &file_consent_v1_record_service_proto_enumTypes[3]
 }
 
 func (x PermissionState) Number() protoreflect.EnumNumber {
@@ -198,7 +251,7 @@ func (x PermissionState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PermissionState.Descriptor instead.
 func (PermissionState) EnumDescriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{2}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{3}
 }
 
 type WriteEventsRequest struct {
@@ -208,6 +261,9 @@ type WriteEventsRequest struct {
 	// An idempotency key: a UUIDv7 chosen by the client. Within ten minutes, a retry with the same id
 	// and events returns the original result without writing again, and one with different events
 	// fails. If empty, the server generates an id, so a retry is a new write.
+	//
+	// A consent or revocation without occurred_at gets the time in this id. A consent with neither
+	// doesn't override an opt-out.
 	//
 	// Any UUID is accepted with validate_only, or if all events are blocking events other than
 	// ERASED. A retry may write such events again, which is harmless.
@@ -344,11 +400,14 @@ type WriteEventsResponse struct {
 	// With wait_for COMMITTED: how long after this response the write is in effect everywhere at the
 	// latest. Waiting that long is equivalent to EVERYWHERE. Unset if the server can't tell.
 	EverywhereWithin *durationpb.Duration `protobuf:"bytes,11,opt,name=everywhere_within,json=everywhereWithin,proto3" json:"everywhere_within,omitempty"`
-	// Up to 100 blocking events that have no effect, because they equal a retracted event. If such an
-	// event is real, write it again with a new evidence.source.
+	// Up to 100 blocking events that have no effect, because they equal a retracted event. A write
+	// records such an event again, unless it is an erasure, is undated, or is part of a retry. If it
+	// is real, write it again with a new evidence.source.
 	StillRetracted []*StillRetracted `protobuf:"bytes,12,rep,name=still_retracted,json=stillRetracted,proto3" json:"still_retracted,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Up to 100 consents that were recorded, but don't override an earlier opt-out.
+	IgnoredConsents []*IgnoredConsent `protobuf:"bytes,13,rep,name=ignored_consents,json=ignoredConsents,proto3" json:"ignored_consents,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *WriteEventsResponse) Reset() {
@@ -461,6 +520,13 @@ func (x *WriteEventsResponse) GetEverywhereWithin() *durationpb.Duration {
 func (x *WriteEventsResponse) GetStillRetracted() []*StillRetracted {
 	if x != nil {
 		return x.StillRetracted
+	}
+	return nil
+}
+
+func (x *WriteEventsResponse) GetIgnoredConsents() []*IgnoredConsent {
+	if x != nil {
+		return x.IgnoredConsents
 	}
 	return nil
 }
@@ -1075,6 +1141,77 @@ func (x *LaterConsent) GetGivenAt() *timestamppb.Timestamp {
 	return nil
 }
 
+// IgnoredConsent is a consent that has no effect, because it may be older than an opt-out.
+type IgnoredConsent struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The index of the event in the request or row. For a signal, it is the index in recorded.
+	Event      uint32       `protobuf:"varint,1,opt,name=event,proto3" json:"event,omitempty"`
+	Permission string       `protobuf:"bytes,2,opt,name=permission,proto3" json:"permission,omitempty"`
+	Cause      IgnoredCause `protobuf:"varint,3,opt,name=cause,proto3,enum=consent.v1.IgnoredCause" json:"cause,omitempty"`
+	// The cause and the remedy, to show to a developer. It contains neither an id nor a reference.
+	Message       string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IgnoredConsent) Reset() {
+	*x = IgnoredConsent{}
+	mi := &file_consent_v1_record_service_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IgnoredConsent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IgnoredConsent) ProtoMessage() {}
+
+func (x *IgnoredConsent) ProtoReflect() protoreflect.Message {
+	mi := &file_consent_v1_record_service_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IgnoredConsent.ProtoReflect.Descriptor instead.
+func (*IgnoredConsent) Descriptor() ([]byte, []int) {
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *IgnoredConsent) GetEvent() uint32 {
+	if x != nil {
+		return x.Event
+	}
+	return 0
+}
+
+func (x *IgnoredConsent) GetPermission() string {
+	if x != nil {
+		return x.Permission
+	}
+	return ""
+}
+
+func (x *IgnoredConsent) GetCause() IgnoredCause {
+	if x != nil {
+		return x.Cause
+	}
+	return IgnoredCause_IGNORED_CAUSE_UNSPECIFIED
+}
+
+func (x *IgnoredConsent) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
 // StillRetracted is a blocking event that has no effect, because it equals a retracted event. It is
 // no longer reported once the id has another event with the same kind and scope that is at least as
 // new. For a refusal, that may also be a withdrawal.
@@ -1090,7 +1227,7 @@ type StillRetracted struct {
 
 func (x *StillRetracted) Reset() {
 	*x = StillRetracted{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[10]
+	mi := &file_consent_v1_record_service_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1102,7 +1239,7 @@ func (x *StillRetracted) String() string {
 func (*StillRetracted) ProtoMessage() {}
 
 func (x *StillRetracted) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[10]
+	mi := &file_consent_v1_record_service_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1115,7 +1252,7 @@ func (x *StillRetracted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StillRetracted.ProtoReflect.Descriptor instead.
 func (*StillRetracted) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{10}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *StillRetracted) GetEvent() uint32 {
@@ -1152,7 +1289,7 @@ type UncoveredName struct {
 
 func (x *UncoveredName) Reset() {
 	*x = UncoveredName{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[11]
+	mi := &file_consent_v1_record_service_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1164,7 +1301,7 @@ func (x *UncoveredName) String() string {
 func (*UncoveredName) ProtoMessage() {}
 
 func (x *UncoveredName) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[11]
+	mi := &file_consent_v1_record_service_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1177,7 +1314,7 @@ func (x *UncoveredName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UncoveredName.ProtoReflect.Descriptor instead.
 func (*UncoveredName) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{11}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UncoveredName) GetKind() string {
@@ -1225,7 +1362,7 @@ type RecordUsesRequest struct {
 
 func (x *RecordUsesRequest) Reset() {
 	*x = RecordUsesRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[12]
+	mi := &file_consent_v1_record_service_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1237,7 +1374,7 @@ func (x *RecordUsesRequest) String() string {
 func (*RecordUsesRequest) ProtoMessage() {}
 
 func (x *RecordUsesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[12]
+	mi := &file_consent_v1_record_service_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1250,7 +1387,7 @@ func (x *RecordUsesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordUsesRequest.ProtoReflect.Descriptor instead.
 func (*RecordUsesRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{12}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RecordUsesRequest) GetTenant() string {
@@ -1311,7 +1448,7 @@ type RecordUsesResponse struct {
 
 func (x *RecordUsesResponse) Reset() {
 	*x = RecordUsesResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[13]
+	mi := &file_consent_v1_record_service_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1323,7 +1460,7 @@ func (x *RecordUsesResponse) String() string {
 func (*RecordUsesResponse) ProtoMessage() {}
 
 func (x *RecordUsesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[13]
+	mi := &file_consent_v1_record_service_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1336,7 +1473,7 @@ func (x *RecordUsesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordUsesResponse.ProtoReflect.Descriptor instead.
 func (*RecordUsesResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{13}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RecordUsesResponse) GetRevision() string {
@@ -1405,7 +1542,7 @@ type RecordSignalRequest struct {
 
 func (x *RecordSignalRequest) Reset() {
 	*x = RecordSignalRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[14]
+	mi := &file_consent_v1_record_service_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1417,7 +1554,7 @@ func (x *RecordSignalRequest) String() string {
 func (*RecordSignalRequest) ProtoMessage() {}
 
 func (x *RecordSignalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[14]
+	mi := &file_consent_v1_record_service_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1430,7 +1567,7 @@ func (x *RecordSignalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordSignalRequest.ProtoReflect.Descriptor instead.
 func (*RecordSignalRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{14}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RecordSignalRequest) GetTenant() string {
@@ -1497,7 +1634,7 @@ type RecordedSignal struct {
 
 func (x *RecordedSignal) Reset() {
 	*x = RecordedSignal{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[15]
+	mi := &file_consent_v1_record_service_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1509,7 +1646,7 @@ func (x *RecordedSignal) String() string {
 func (*RecordedSignal) ProtoMessage() {}
 
 func (x *RecordedSignal) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[15]
+	mi := &file_consent_v1_record_service_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1522,7 +1659,7 @@ func (x *RecordedSignal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedSignal.ProtoReflect.Descriptor instead.
 func (*RecordedSignal) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{15}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RecordedSignal) GetPermission() string {
@@ -1561,17 +1698,17 @@ type RecordSignalResponse struct {
 	IgnoredSignals []string `protobuf:"bytes,5,rep,name=ignored_signals,json=ignoredSignals,proto3" json:"ignored_signals,omitempty"`
 	// As in WriteEventsResponse.
 	EverywhereWithin *durationpb.Duration `protobuf:"bytes,6,opt,name=everywhere_within,json=everywhereWithin,proto3" json:"everywhere_within,omitempty"`
-	// The opt-outs that have no effect, because they equal a retracted event. If such an opt-out is
-	// real, write it with WriteEvents, with its time and a new source. Begin an objection's source
-	// with "gpc/" or "gpp/", so that no later TC string revokes it.
+	// As in WriteEventsResponse. If such an opt-out is real, send it again with a new request id.
 	StillRetracted []*StillRetracted `protobuf:"bytes,7,rep,name=still_retracted,json=stillRetracted,proto3" json:"still_retracted,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The consents of a TC string that was already recorded before the person's erasure.
+	IgnoredConsents []*IgnoredConsent `protobuf:"bytes,8,rep,name=ignored_consents,json=ignoredConsents,proto3" json:"ignored_consents,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RecordSignalResponse) Reset() {
 	*x = RecordSignalResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[16]
+	mi := &file_consent_v1_record_service_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1583,7 +1720,7 @@ func (x *RecordSignalResponse) String() string {
 func (*RecordSignalResponse) ProtoMessage() {}
 
 func (x *RecordSignalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[16]
+	mi := &file_consent_v1_record_service_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1596,7 +1733,7 @@ func (x *RecordSignalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordSignalResponse.ProtoReflect.Descriptor instead.
 func (*RecordSignalResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{16}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RecordSignalResponse) GetRevision() string {
@@ -1648,6 +1785,13 @@ func (x *RecordSignalResponse) GetStillRetracted() []*StillRetracted {
 	return nil
 }
 
+func (x *RecordSignalResponse) GetIgnoredConsents() []*IgnoredConsent {
+	if x != nil {
+		return x.IgnoredConsents
+	}
+	return nil
+}
+
 // Import holds the options of an import.
 type Import struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -1660,7 +1804,7 @@ type Import struct {
 	Number uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
 	// The rows come from a live system whose clocks may be skewed. An opt-out then overrides a
 	// recorded consent dated up to five minutes later, and a consent dated less than ten seconds
-	// after a recorded opt-out is rejected.
+	// after a recorded opt-out is rejected. Replays are treated as in WriteEvents.
 	Live          bool `protobuf:"varint,4,opt,name=live,proto3" json:"live,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1668,7 +1812,7 @@ type Import struct {
 
 func (x *Import) Reset() {
 	*x = Import{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[17]
+	mi := &file_consent_v1_record_service_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1680,7 +1824,7 @@ func (x *Import) String() string {
 func (*Import) ProtoMessage() {}
 
 func (x *Import) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[17]
+	mi := &file_consent_v1_record_service_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1693,7 +1837,7 @@ func (x *Import) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Import.ProtoReflect.Descriptor instead.
 func (*Import) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{17}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Import) GetTenant() string {
@@ -1737,7 +1881,7 @@ type ImportRow struct {
 
 func (x *ImportRow) Reset() {
 	*x = ImportRow{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[18]
+	mi := &file_consent_v1_record_service_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1749,7 +1893,7 @@ func (x *ImportRow) String() string {
 func (*ImportRow) ProtoMessage() {}
 
 func (x *ImportRow) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[18]
+	mi := &file_consent_v1_record_service_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1762,7 +1906,7 @@ func (x *ImportRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRow.ProtoReflect.Descriptor instead.
 func (*ImportRow) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{18}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ImportRow) GetRow() uint64 {
@@ -1789,7 +1933,7 @@ type ImportRows struct {
 
 func (x *ImportRows) Reset() {
 	*x = ImportRows{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[19]
+	mi := &file_consent_v1_record_service_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1801,7 +1945,7 @@ func (x *ImportRows) String() string {
 func (*ImportRows) ProtoMessage() {}
 
 func (x *ImportRows) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[19]
+	mi := &file_consent_v1_record_service_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1814,7 +1958,7 @@ func (x *ImportRows) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRows.ProtoReflect.Descriptor instead.
 func (*ImportRows) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{19}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ImportRows) GetRows() []*ImportRow {
@@ -1837,7 +1981,7 @@ type ImportEventsRequest struct {
 
 func (x *ImportEventsRequest) Reset() {
 	*x = ImportEventsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[20]
+	mi := &file_consent_v1_record_service_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1849,7 +1993,7 @@ func (x *ImportEventsRequest) String() string {
 func (*ImportEventsRequest) ProtoMessage() {}
 
 func (x *ImportEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[20]
+	mi := &file_consent_v1_record_service_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1862,7 +2006,7 @@ func (x *ImportEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportEventsRequest.ProtoReflect.Descriptor instead.
 func (*ImportEventsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{20}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ImportEventsRequest) GetMessage() isImportEventsRequest_Message {
@@ -1916,15 +2060,19 @@ type ImportRowResult struct {
 	Effects []Effect `protobuf:"varint,2,rep,packed,name=effects,proto3,enum=consent.v1.Effect" json:"effects,omitempty"`
 	// Set if the row was rejected.
 	Status *status.Status `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`
-	// As in WriteEventsResponse. Empty if status is set.
+	// As in WriteEventsResponse, but only a live import records such an event again. Empty if status
+	// is set.
 	StillRetracted []*StillRetracted `protobuf:"bytes,4,rep,name=still_retracted,json=stillRetracted,proto3" json:"still_retracted,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// As in WriteEventsResponse, but only in a live import. A file may have one reference for all of
+	// its rows, so its consents apply from their own times.
+	IgnoredConsents []*IgnoredConsent `protobuf:"bytes,5,rep,name=ignored_consents,json=ignoredConsents,proto3" json:"ignored_consents,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ImportRowResult) Reset() {
 	*x = ImportRowResult{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[21]
+	mi := &file_consent_v1_record_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1936,7 +2084,7 @@ func (x *ImportRowResult) String() string {
 func (*ImportRowResult) ProtoMessage() {}
 
 func (x *ImportRowResult) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[21]
+	mi := &file_consent_v1_record_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1949,7 +2097,7 @@ func (x *ImportRowResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportRowResult.ProtoReflect.Descriptor instead.
 func (*ImportRowResult) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{21}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ImportRowResult) GetRow() uint64 {
@@ -1980,6 +2128,13 @@ func (x *ImportRowResult) GetStillRetracted() []*StillRetracted {
 	return nil
 }
 
+func (x *ImportRowResult) GetIgnoredConsents() []*IgnoredConsent {
+	if x != nil {
+		return x.IgnoredConsents
+	}
+	return nil
+}
+
 // ImportEventsResponse is the response to one ImportRows message. Responses arrive in order.
 type ImportEventsResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1999,7 +2154,7 @@ type ImportEventsResponse struct {
 
 func (x *ImportEventsResponse) Reset() {
 	*x = ImportEventsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[22]
+	mi := &file_consent_v1_record_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2011,7 +2166,7 @@ func (x *ImportEventsResponse) String() string {
 func (*ImportEventsResponse) ProtoMessage() {}
 
 func (x *ImportEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[22]
+	mi := &file_consent_v1_record_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2024,7 +2179,7 @@ func (x *ImportEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportEventsResponse.ProtoReflect.Descriptor instead.
 func (*ImportEventsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{22}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ImportEventsResponse) GetResults() []*ImportRowResult {
@@ -2071,7 +2226,7 @@ type BeginImportRequest struct {
 
 func (x *BeginImportRequest) Reset() {
 	*x = BeginImportRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[23]
+	mi := &file_consent_v1_record_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2083,7 +2238,7 @@ func (x *BeginImportRequest) String() string {
 func (*BeginImportRequest) ProtoMessage() {}
 
 func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[23]
+	mi := &file_consent_v1_record_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2096,7 +2251,7 @@ func (x *BeginImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportRequest.ProtoReflect.Descriptor instead.
 func (*BeginImportRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{23}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BeginImportRequest) GetTenant() string {
@@ -2116,7 +2271,7 @@ type BeginImportResponse struct {
 
 func (x *BeginImportResponse) Reset() {
 	*x = BeginImportResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[24]
+	mi := &file_consent_v1_record_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2128,7 +2283,7 @@ func (x *BeginImportResponse) String() string {
 func (*BeginImportResponse) ProtoMessage() {}
 
 func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[24]
+	mi := &file_consent_v1_record_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2141,7 +2296,7 @@ func (x *BeginImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginImportResponse.ProtoReflect.Descriptor instead.
 func (*BeginImportResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{24}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *BeginImportResponse) GetNumber() uint64 {
@@ -2164,7 +2319,7 @@ type UndoImportRequest struct {
 
 func (x *UndoImportRequest) Reset() {
 	*x = UndoImportRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[25]
+	mi := &file_consent_v1_record_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2176,7 +2331,7 @@ func (x *UndoImportRequest) String() string {
 func (*UndoImportRequest) ProtoMessage() {}
 
 func (x *UndoImportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[25]
+	mi := &file_consent_v1_record_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2189,7 +2344,7 @@ func (x *UndoImportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoImportRequest.ProtoReflect.Descriptor instead.
 func (*UndoImportRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{25}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *UndoImportRequest) GetTenant() string {
@@ -2239,7 +2394,7 @@ type UndoImportResponse struct {
 
 func (x *UndoImportResponse) Reset() {
 	*x = UndoImportResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[26]
+	mi := &file_consent_v1_record_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2251,7 +2406,7 @@ func (x *UndoImportResponse) String() string {
 func (*UndoImportResponse) ProtoMessage() {}
 
 func (x *UndoImportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[26]
+	mi := &file_consent_v1_record_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2264,7 +2419,7 @@ func (x *UndoImportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndoImportResponse.ProtoReflect.Descriptor instead.
 func (*UndoImportResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{26}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *UndoImportResponse) GetSubjects() uint64 {
@@ -2334,7 +2489,7 @@ type CountRecordsRequest struct {
 
 func (x *CountRecordsRequest) Reset() {
 	*x = CountRecordsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[27]
+	mi := &file_consent_v1_record_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2346,7 +2501,7 @@ func (x *CountRecordsRequest) String() string {
 func (*CountRecordsRequest) ProtoMessage() {}
 
 func (x *CountRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[27]
+	mi := &file_consent_v1_record_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2359,7 +2514,7 @@ func (x *CountRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountRecordsRequest.ProtoReflect.Descriptor instead.
 func (*CountRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{27}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CountRecordsRequest) GetTenant() string {
@@ -2388,7 +2543,7 @@ type CountRecordsResponse struct {
 
 func (x *CountRecordsResponse) Reset() {
 	*x = CountRecordsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[28]
+	mi := &file_consent_v1_record_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2400,7 +2555,7 @@ func (x *CountRecordsResponse) String() string {
 func (*CountRecordsResponse) ProtoMessage() {}
 
 func (x *CountRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[28]
+	mi := &file_consent_v1_record_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2413,7 +2568,7 @@ func (x *CountRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountRecordsResponse.ProtoReflect.Descriptor instead.
 func (*CountRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{28}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CountRecordsResponse) GetWithRecord() uint32 {
@@ -2447,7 +2602,7 @@ type ListImportsRequest struct {
 
 func (x *ListImportsRequest) Reset() {
 	*x = ListImportsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[29]
+	mi := &file_consent_v1_record_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2459,7 +2614,7 @@ func (x *ListImportsRequest) String() string {
 func (*ListImportsRequest) ProtoMessage() {}
 
 func (x *ListImportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[29]
+	mi := &file_consent_v1_record_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2472,7 +2627,7 @@ func (x *ListImportsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImportsRequest.ProtoReflect.Descriptor instead.
 func (*ListImportsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{29}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListImportsRequest) GetTenant() string {
@@ -2532,7 +2687,7 @@ type ListedImport struct {
 
 func (x *ListedImport) Reset() {
 	*x = ListedImport{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[30]
+	mi := &file_consent_v1_record_service_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2544,7 +2699,7 @@ func (x *ListedImport) String() string {
 func (*ListedImport) ProtoMessage() {}
 
 func (x *ListedImport) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[30]
+	mi := &file_consent_v1_record_service_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2557,7 +2712,7 @@ func (x *ListedImport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedImport.ProtoReflect.Descriptor instead.
 func (*ListedImport) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{30}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListedImport) GetNumber() uint64 {
@@ -2618,7 +2773,7 @@ type ListImportsResponse struct {
 
 func (x *ListImportsResponse) Reset() {
 	*x = ListImportsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[31]
+	mi := &file_consent_v1_record_service_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2630,7 +2785,7 @@ func (x *ListImportsResponse) String() string {
 func (*ListImportsResponse) ProtoMessage() {}
 
 func (x *ListImportsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[31]
+	mi := &file_consent_v1_record_service_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2643,7 +2798,7 @@ func (x *ListImportsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListImportsResponse.ProtoReflect.Descriptor instead.
 func (*ListImportsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{31}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ListImportsResponse) GetImports() []*ListedImport {
@@ -2692,7 +2847,7 @@ type GetRecordRequest struct {
 
 func (x *GetRecordRequest) Reset() {
 	*x = GetRecordRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[32]
+	mi := &file_consent_v1_record_service_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2704,7 +2859,7 @@ func (x *GetRecordRequest) String() string {
 func (*GetRecordRequest) ProtoMessage() {}
 
 func (x *GetRecordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[32]
+	mi := &file_consent_v1_record_service_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2717,7 +2872,7 @@ func (x *GetRecordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRecordRequest.ProtoReflect.Descriptor instead.
 func (*GetRecordRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{32}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GetRecordRequest) GetTenant() string {
@@ -2761,7 +2916,7 @@ type PermissionRecord struct {
 
 func (x *PermissionRecord) Reset() {
 	*x = PermissionRecord{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[33]
+	mi := &file_consent_v1_record_service_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2773,7 +2928,7 @@ func (x *PermissionRecord) String() string {
 func (*PermissionRecord) ProtoMessage() {}
 
 func (x *PermissionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[33]
+	mi := &file_consent_v1_record_service_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2786,7 +2941,7 @@ func (x *PermissionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PermissionRecord.ProtoReflect.Descriptor instead.
 func (*PermissionRecord) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{33}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *PermissionRecord) GetPermission() string {
@@ -2873,7 +3028,7 @@ type Mark struct {
 
 func (x *Mark) Reset() {
 	*x = Mark{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[34]
+	mi := &file_consent_v1_record_service_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2885,7 +3040,7 @@ func (x *Mark) String() string {
 func (*Mark) ProtoMessage() {}
 
 func (x *Mark) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[34]
+	mi := &file_consent_v1_record_service_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2898,7 +3053,7 @@ func (x *Mark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mark.ProtoReflect.Descriptor instead.
 func (*Mark) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{34}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Mark) GetKind() EventKind {
@@ -2957,7 +3112,7 @@ type SubjectRecord struct {
 
 func (x *SubjectRecord) Reset() {
 	*x = SubjectRecord{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[35]
+	mi := &file_consent_v1_record_service_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2969,7 +3124,7 @@ func (x *SubjectRecord) String() string {
 func (*SubjectRecord) ProtoMessage() {}
 
 func (x *SubjectRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[35]
+	mi := &file_consent_v1_record_service_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2982,7 +3137,7 @@ func (x *SubjectRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubjectRecord.ProtoReflect.Descriptor instead.
 func (*SubjectRecord) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{35}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SubjectRecord) GetPermissions() []*PermissionRecord {
@@ -3083,7 +3238,7 @@ type GetRecordResponse struct {
 
 func (x *GetRecordResponse) Reset() {
 	*x = GetRecordResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[36]
+	mi := &file_consent_v1_record_service_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3095,7 +3250,7 @@ func (x *GetRecordResponse) String() string {
 func (*GetRecordResponse) ProtoMessage() {}
 
 func (x *GetRecordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[36]
+	mi := &file_consent_v1_record_service_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3108,7 +3263,7 @@ func (x *GetRecordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRecordResponse.ProtoReflect.Descriptor instead.
 func (*GetRecordResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{36}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GetRecordResponse) GetRecord() *SubjectRecord {
@@ -3157,7 +3312,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[37]
+	mi := &file_consent_v1_record_service_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3169,7 +3324,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[37]
+	mi := &file_consent_v1_record_service_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3182,7 +3337,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{37}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListEventsRequest) GetTenant() string {
@@ -3258,7 +3413,7 @@ type RecordedEvent struct {
 
 func (x *RecordedEvent) Reset() {
 	*x = RecordedEvent{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[38]
+	mi := &file_consent_v1_record_service_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3270,7 +3425,7 @@ func (x *RecordedEvent) String() string {
 func (*RecordedEvent) ProtoMessage() {}
 
 func (x *RecordedEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[38]
+	mi := &file_consent_v1_record_service_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3283,7 +3438,7 @@ func (x *RecordedEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordedEvent.ProtoReflect.Descriptor instead.
 func (*RecordedEvent) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{38}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RecordedEvent) GetEvent() *Event {
@@ -3375,7 +3530,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_consent_v1_record_service_proto_msgTypes[39]
+	mi := &file_consent_v1_record_service_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3387,7 +3542,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_consent_v1_record_service_proto_msgTypes[39]
+	mi := &file_consent_v1_record_service_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3400,7 +3555,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{39}
+	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListEventsResponse) GetEvents() []*RecordedEvent {
@@ -3438,7 +3593,7 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\rvalidate_only\x18\x04 \x01(\bB\x03\xe0A\x01R\fvalidateOnly\x123\n" +
 	"\bwait_for\x18\x05 \x01(\x0e2\x13.consent.v1.WaitForB\x03\xe0A\x01R\awaitFor\x12\x1d\n" +
 	"\acompare\x18\x06 \x01(\bB\x03\xe0A\x01R\acompare\x12\x1f\n" +
-	"\bcompared\x18\a \x03(\tB\x03\xe0A\x01R\bcompared\"\xa5\x05\n" +
+	"\bcompared\x18\a \x03(\tB\x03\xe0A\x01R\bcompared\"\xf1\x05\n" +
 	"\x13WriteEventsResponse\x12\x1f\n" +
 	"\brevision\x18\x01 \x01(\tB\x03\xe0A\x03R\brevision\x121\n" +
 	"\aeffects\x18\x02 \x03(\x0e2\x12.consent.v1.EffectB\x03\xe0A\x03R\aeffects\x125\n" +
@@ -3455,7 +3610,8 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\aredated\x18\n" +
 	" \x03(\rB\x03\xe0A\x03R\aredated\x12K\n" +
 	"\x11everywhere_within\x18\v \x01(\v2\x19.google.protobuf.DurationB\x03\xe0A\x03R\x10everywhereWithin\x12H\n" +
-	"\x0fstill_retracted\x18\f \x03(\v2\x1a.consent.v1.StillRetractedB\x03\xe0A\x03R\x0estillRetracted\"\x88\x02\n" +
+	"\x0fstill_retracted\x18\f \x03(\v2\x1a.consent.v1.StillRetractedB\x03\xe0A\x03R\x0estillRetracted\x12J\n" +
+	"\x10ignored_consents\x18\r \x03(\v2\x1a.consent.v1.IgnoredConsentB\x03\xe0A\x03R\x0fignoredConsents\"\x88\x02\n" +
 	"\x11RecordFormRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1d\n" +
 	"\asubject\x18\x02 \x01(\tB\x03\xe0A\x02R\asubject\x12\x1d\n" +
@@ -3507,7 +3663,14 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\n" +
 	"permission\x18\x02 \x01(\tB\x03\xe0A\x03R\n" +
 	"permission\x12:\n" +
-	"\bgiven_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\agivenAt\"m\n" +
+	"\bgiven_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\agivenAt\"\xa4\x01\n" +
+	"\x0eIgnoredConsent\x12\x19\n" +
+	"\x05event\x18\x01 \x01(\rB\x03\xe0A\x03R\x05event\x12#\n" +
+	"\n" +
+	"permission\x18\x02 \x01(\tB\x03\xe0A\x03R\n" +
+	"permission\x123\n" +
+	"\x05cause\x18\x03 \x01(\x0e2\x18.consent.v1.IgnoredCauseB\x03\xe0A\x03R\x05cause\x12\x1d\n" +
+	"\amessage\x18\x04 \x01(\tB\x03\xe0A\x03R\amessage\"m\n" +
 	"\x0eStillRetracted\x12\x19\n" +
 	"\x05event\x18\x01 \x01(\rB\x03\xe0A\x03R\x05event\x12@\n" +
 	"\voccurred_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampB\x03\xe0A\x03R\n" +
@@ -3552,7 +3715,7 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"permission\x18\x01 \x01(\tB\x03\xe0A\x03R\n" +
 	"permission\x12.\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x15.consent.v1.EventKindB\x03\xe0A\x03R\x04kind\x12/\n" +
-	"\x06effect\x18\x03 \x01(\x0e2\x12.consent.v1.EffectB\x03\xe0A\x03R\x06effect\"\x94\x03\n" +
+	"\x06effect\x18\x03 \x01(\x0e2\x12.consent.v1.EffectB\x03\xe0A\x03R\x06effect\"\xe0\x03\n" +
 	"\x14RecordSignalResponse\x12\x1f\n" +
 	"\brevision\x18\x01 \x01(\tB\x03\xe0A\x03R\brevision\x12;\n" +
 	"\brecorded\x18\x02 \x03(\v2\x1a.consent.v1.RecordedSignalB\x03\xe0A\x03R\brecorded\x125\n" +
@@ -3561,7 +3724,8 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\tB\x03\xe0A\x03R\trequestId\x12,\n" +
 	"\x0fignored_signals\x18\x05 \x03(\tB\x03\xe0A\x03R\x0eignoredSignals\x12K\n" +
 	"\x11everywhere_within\x18\x06 \x01(\v2\x19.google.protobuf.DurationB\x03\xe0A\x03R\x10everywhereWithin\x12H\n" +
-	"\x0fstill_retracted\x18\a \x03(\v2\x1a.consent.v1.StillRetractedB\x03\xe0A\x03R\x0estillRetracted\"\x85\x01\n" +
+	"\x0fstill_retracted\x18\a \x03(\v2\x1a.consent.v1.StillRetractedB\x03\xe0A\x03R\x0estillRetracted\x12J\n" +
+	"\x10ignored_consents\x18\b \x03(\v2\x1a.consent.v1.IgnoredConsentB\x03\xe0A\x03R\x0fignoredConsents\"\x85\x01\n" +
 	"\x06Import\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12(\n" +
 	"\rvalidate_only\x18\x02 \x01(\bB\x03\xe0A\x01R\fvalidateOnly\x12\x1b\n" +
@@ -3576,12 +3740,13 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\x13ImportEventsRequest\x121\n" +
 	"\x06import\x18\x01 \x01(\v2\x12.consent.v1.ImportB\x03\xe0A\x01H\x00R\x06import\x121\n" +
 	"\x04rows\x18\x02 \x01(\v2\x16.consent.v1.ImportRowsB\x03\xe0A\x01H\x00R\x04rowsB\t\n" +
-	"\amessage\"\xd6\x01\n" +
+	"\amessage\"\xa2\x02\n" +
 	"\x0fImportRowResult\x12\x15\n" +
 	"\x03row\x18\x01 \x01(\x04B\x03\xe0A\x03R\x03row\x121\n" +
 	"\aeffects\x18\x02 \x03(\x0e2\x12.consent.v1.EffectB\x03\xe0A\x03R\aeffects\x12/\n" +
 	"\x06status\x18\x03 \x01(\v2\x12.google.rpc.StatusB\x03\xe0A\x03R\x06status\x12H\n" +
-	"\x0fstill_retracted\x18\x04 \x03(\v2\x1a.consent.v1.StillRetractedB\x03\xe0A\x03R\x0estillRetracted\"\xfe\x01\n" +
+	"\x0fstill_retracted\x18\x04 \x03(\v2\x1a.consent.v1.StillRetractedB\x03\xe0A\x03R\x0estillRetracted\x12J\n" +
+	"\x10ignored_consents\x18\x05 \x03(\v2\x1a.consent.v1.IgnoredConsentB\x03\xe0A\x03R\x0fignoredConsents\"\xfe\x01\n" +
 	"\x14ImportEventsResponse\x12:\n" +
 	"\aresults\x18\x01 \x03(\v2\x1b.consent.v1.ImportRowResultB\x03\xe0A\x03R\aresults\x12.\n" +
 	"\x10acknowledged_row\x18\x02 \x01(\x04B\x03\xe0A\x03R\x0facknowledgedRow\x12\x1f\n" +
@@ -3719,7 +3884,11 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\x1bCHOICE_PROBLEM_STILL_DENIED\x10\x01\x12 \n" +
 	"\x1cCHOICE_PROBLEM_LATER_CONSENT\x10\x02\x12\x1c\n" +
 	"\x18CHOICE_PROBLEM_RETRACTED\x10\x03\x12\x1e\n" +
-	"\x1aCHOICE_PROBLEM_OTHER_BASIS\x10\x04*\xcf\x01\n" +
+	"\x1aCHOICE_PROBLEM_OTHER_BASIS\x10\x04*p\n" +
+	"\fIgnoredCause\x12\x1d\n" +
+	"\x19IGNORED_CAUSE_UNSPECIFIED\x10\x00\x12!\n" +
+	"\x1dIGNORED_CAUSE_ENDED_REFERENCE\x10\x01\x12\x1e\n" +
+	"\x1aIGNORED_CAUSE_MISSING_TIME\x10\x02*\xcf\x01\n" +
 	"\x0fPermissionState\x12 \n" +
 	"\x1cPERMISSION_STATE_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aPERMISSION_STATE_REQUESTED\x10\x01\x12\x1a\n" +
@@ -3759,181 +3928,187 @@ func file_consent_v1_record_service_proto_rawDescGZIP() []byte {
 	return file_consent_v1_record_service_proto_rawDescData
 }
 
-var file_consent_v1_record_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_consent_v1_record_service_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_consent_v1_record_service_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_consent_v1_record_service_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_consent_v1_record_service_proto_goTypes = []any{
 	(WaitFor)(0),                  // 0: consent.v1.WaitFor
 	(ChoiceProblem)(0),            // 1: consent.v1.ChoiceProblem
-	(PermissionState)(0),          // 2: consent.v1.PermissionState
-	(*WriteEventsRequest)(nil),    // 3: consent.v1.WriteEventsRequest
-	(*WriteEventsResponse)(nil),   // 4: consent.v1.WriteEventsResponse
-	(*RecordFormRequest)(nil),     // 5: consent.v1.RecordFormRequest
-	(*RecordFormResponse)(nil),    // 6: consent.v1.RecordFormResponse
-	(*IneffectiveChoice)(nil),     // 7: consent.v1.IneffectiveChoice
-	(*Comparison)(nil),            // 8: consent.v1.Comparison
-	(*ComparedSubject)(nil),       // 9: consent.v1.ComparedSubject
-	(*ComparedAnswer)(nil),        // 10: consent.v1.ComparedAnswer
-	(*ComparedCheck)(nil),         // 11: consent.v1.ComparedCheck
-	(*LaterConsent)(nil),          // 12: consent.v1.LaterConsent
-	(*StillRetracted)(nil),        // 13: consent.v1.StillRetracted
-	(*UncoveredName)(nil),         // 14: consent.v1.UncoveredName
-	(*RecordUsesRequest)(nil),     // 15: consent.v1.RecordUsesRequest
-	(*RecordUsesResponse)(nil),    // 16: consent.v1.RecordUsesResponse
-	(*RecordSignalRequest)(nil),   // 17: consent.v1.RecordSignalRequest
-	(*RecordedSignal)(nil),        // 18: consent.v1.RecordedSignal
-	(*RecordSignalResponse)(nil),  // 19: consent.v1.RecordSignalResponse
-	(*Import)(nil),                // 20: consent.v1.Import
-	(*ImportRow)(nil),             // 21: consent.v1.ImportRow
-	(*ImportRows)(nil),            // 22: consent.v1.ImportRows
-	(*ImportEventsRequest)(nil),   // 23: consent.v1.ImportEventsRequest
-	(*ImportRowResult)(nil),       // 24: consent.v1.ImportRowResult
-	(*ImportEventsResponse)(nil),  // 25: consent.v1.ImportEventsResponse
-	(*BeginImportRequest)(nil),    // 26: consent.v1.BeginImportRequest
-	(*BeginImportResponse)(nil),   // 27: consent.v1.BeginImportResponse
-	(*UndoImportRequest)(nil),     // 28: consent.v1.UndoImportRequest
-	(*UndoImportResponse)(nil),    // 29: consent.v1.UndoImportResponse
-	(*CountRecordsRequest)(nil),   // 30: consent.v1.CountRecordsRequest
-	(*CountRecordsResponse)(nil),  // 31: consent.v1.CountRecordsResponse
-	(*ListImportsRequest)(nil),    // 32: consent.v1.ListImportsRequest
-	(*ListedImport)(nil),          // 33: consent.v1.ListedImport
-	(*ListImportsResponse)(nil),   // 34: consent.v1.ListImportsResponse
-	(*GetRecordRequest)(nil),      // 35: consent.v1.GetRecordRequest
-	(*PermissionRecord)(nil),      // 36: consent.v1.PermissionRecord
-	(*Mark)(nil),                  // 37: consent.v1.Mark
-	(*SubjectRecord)(nil),         // 38: consent.v1.SubjectRecord
-	(*GetRecordResponse)(nil),     // 39: consent.v1.GetRecordResponse
-	(*ListEventsRequest)(nil),     // 40: consent.v1.ListEventsRequest
-	(*RecordedEvent)(nil),         // 41: consent.v1.RecordedEvent
-	(*ListEventsResponse)(nil),    // 42: consent.v1.ListEventsResponse
-	(*Event)(nil),                 // 43: consent.v1.Event
-	(Effect)(0),                   // 44: consent.v1.Effect
-	(*timestamppb.Timestamp)(nil), // 45: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 46: google.protobuf.Duration
-	(*Evidence)(nil),              // 47: consent.v1.Evidence
-	(*PeopleCount)(nil),           // 48: consent.v1.PeopleCount
-	(*Answer)(nil),                // 49: consent.v1.Answer
-	(SubjectType)(0),              // 50: consent.v1.SubjectType
-	(*SubjectList)(nil),           // 51: consent.v1.SubjectList
-	(*Signals)(nil),               // 52: consent.v1.Signals
-	(EventKind)(0),                // 53: consent.v1.EventKind
-	(*status.Status)(nil),         // 54: google.rpc.Status
-	(*Flip)(nil),                  // 55: consent.v1.Flip
-	(*Estimate)(nil),              // 56: consent.v1.Estimate
-	(*Consistency)(nil),           // 57: consent.v1.Consistency
-	(ObjectionKind)(0),            // 58: consent.v1.ObjectionKind
-	(*Scope)(nil),                 // 59: consent.v1.Scope
-	(*Attributes)(nil),            // 60: consent.v1.Attributes
+	(IgnoredCause)(0),             // 2: consent.v1.IgnoredCause
+	(PermissionState)(0),          // 3: consent.v1.PermissionState
+	(*WriteEventsRequest)(nil),    // 4: consent.v1.WriteEventsRequest
+	(*WriteEventsResponse)(nil),   // 5: consent.v1.WriteEventsResponse
+	(*RecordFormRequest)(nil),     // 6: consent.v1.RecordFormRequest
+	(*RecordFormResponse)(nil),    // 7: consent.v1.RecordFormResponse
+	(*IneffectiveChoice)(nil),     // 8: consent.v1.IneffectiveChoice
+	(*Comparison)(nil),            // 9: consent.v1.Comparison
+	(*ComparedSubject)(nil),       // 10: consent.v1.ComparedSubject
+	(*ComparedAnswer)(nil),        // 11: consent.v1.ComparedAnswer
+	(*ComparedCheck)(nil),         // 12: consent.v1.ComparedCheck
+	(*LaterConsent)(nil),          // 13: consent.v1.LaterConsent
+	(*IgnoredConsent)(nil),        // 14: consent.v1.IgnoredConsent
+	(*StillRetracted)(nil),        // 15: consent.v1.StillRetracted
+	(*UncoveredName)(nil),         // 16: consent.v1.UncoveredName
+	(*RecordUsesRequest)(nil),     // 17: consent.v1.RecordUsesRequest
+	(*RecordUsesResponse)(nil),    // 18: consent.v1.RecordUsesResponse
+	(*RecordSignalRequest)(nil),   // 19: consent.v1.RecordSignalRequest
+	(*RecordedSignal)(nil),        // 20: consent.v1.RecordedSignal
+	(*RecordSignalResponse)(nil),  // 21: consent.v1.RecordSignalResponse
+	(*Import)(nil),                // 22: consent.v1.Import
+	(*ImportRow)(nil),             // 23: consent.v1.ImportRow
+	(*ImportRows)(nil),            // 24: consent.v1.ImportRows
+	(*ImportEventsRequest)(nil),   // 25: consent.v1.ImportEventsRequest
+	(*ImportRowResult)(nil),       // 26: consent.v1.ImportRowResult
+	(*ImportEventsResponse)(nil),  // 27: consent.v1.ImportEventsResponse
+	(*BeginImportRequest)(nil),    // 28: consent.v1.BeginImportRequest
+	(*BeginImportResponse)(nil),   // 29: consent.v1.BeginImportResponse
+	(*UndoImportRequest)(nil),     // 30: consent.v1.UndoImportRequest
+	(*UndoImportResponse)(nil),    // 31: consent.v1.UndoImportResponse
+	(*CountRecordsRequest)(nil),   // 32: consent.v1.CountRecordsRequest
+	(*CountRecordsResponse)(nil),  // 33: consent.v1.CountRecordsResponse
+	(*ListImportsRequest)(nil),    // 34: consent.v1.ListImportsRequest
+	(*ListedImport)(nil),          // 35: consent.v1.ListedImport
+	(*ListImportsResponse)(nil),   // 36: consent.v1.ListImportsResponse
+	(*GetRecordRequest)(nil),      // 37: consent.v1.GetRecordRequest
+	(*PermissionRecord)(nil),      // 38: consent.v1.PermissionRecord
+	(*Mark)(nil),                  // 39: consent.v1.Mark
+	(*SubjectRecord)(nil),         // 40: consent.v1.SubjectRecord
+	(*GetRecordResponse)(nil),     // 41: consent.v1.GetRecordResponse
+	(*ListEventsRequest)(nil),     // 42: consent.v1.ListEventsRequest
+	(*RecordedEvent)(nil),         // 43: consent.v1.RecordedEvent
+	(*ListEventsResponse)(nil),    // 44: consent.v1.ListEventsResponse
+	(*Event)(nil),                 // 45: consent.v1.Event
+	(Effect)(0),                   // 46: consent.v1.Effect
+	(*timestamppb.Timestamp)(nil), // 47: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 48: google.protobuf.Duration
+	(*Evidence)(nil),              // 49: consent.v1.Evidence
+	(*PeopleCount)(nil),           // 50: consent.v1.PeopleCount
+	(*Answer)(nil),                // 51: consent.v1.Answer
+	(SubjectType)(0),              // 52: consent.v1.SubjectType
+	(*SubjectList)(nil),           // 53: consent.v1.SubjectList
+	(*Signals)(nil),               // 54: consent.v1.Signals
+	(EventKind)(0),                // 55: consent.v1.EventKind
+	(*status.Status)(nil),         // 56: google.rpc.Status
+	(*Flip)(nil),                  // 57: consent.v1.Flip
+	(*Estimate)(nil),              // 58: consent.v1.Estimate
+	(*Consistency)(nil),           // 59: consent.v1.Consistency
+	(ObjectionKind)(0),            // 60: consent.v1.ObjectionKind
+	(*Scope)(nil),                 // 61: consent.v1.Scope
+	(*Attributes)(nil),            // 62: consent.v1.Attributes
 }
 var file_consent_v1_record_service_proto_depIdxs = []int32{
-	43, // 0: consent.v1.WriteEventsRequest.events:type_name -> consent.v1.Event
+	45, // 0: consent.v1.WriteEventsRequest.events:type_name -> consent.v1.Event
 	0,  // 1: consent.v1.WriteEventsRequest.wait_for:type_name -> consent.v1.WaitFor
-	44, // 2: consent.v1.WriteEventsResponse.effects:type_name -> consent.v1.Effect
-	45, // 3: consent.v1.WriteEventsResponse.stamp:type_name -> google.protobuf.Timestamp
-	14, // 4: consent.v1.WriteEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
-	12, // 5: consent.v1.WriteEventsResponse.later_consents:type_name -> consent.v1.LaterConsent
-	8,  // 6: consent.v1.WriteEventsResponse.comparison:type_name -> consent.v1.Comparison
-	46, // 7: consent.v1.WriteEventsResponse.everywhere_within:type_name -> google.protobuf.Duration
-	13, // 8: consent.v1.WriteEventsResponse.still_retracted:type_name -> consent.v1.StillRetracted
-	45, // 9: consent.v1.RecordFormRequest.submitted_at:type_name -> google.protobuf.Timestamp
-	47, // 10: consent.v1.RecordFormRequest.evidence:type_name -> consent.v1.Evidence
-	45, // 11: consent.v1.RecordFormResponse.stamp:type_name -> google.protobuf.Timestamp
-	7,  // 12: consent.v1.RecordFormResponse.ineffective:type_name -> consent.v1.IneffectiveChoice
-	1,  // 13: consent.v1.IneffectiveChoice.problem:type_name -> consent.v1.ChoiceProblem
-	9,  // 14: consent.v1.Comparison.subjects:type_name -> consent.v1.ComparedSubject
-	48, // 15: consent.v1.Comparison.opened:type_name -> consent.v1.PeopleCount
-	10, // 16: consent.v1.ComparedSubject.answers:type_name -> consent.v1.ComparedAnswer
-	49, // 17: consent.v1.ComparedAnswer.before:type_name -> consent.v1.Answer
-	49, // 18: consent.v1.ComparedAnswer.after:type_name -> consent.v1.Answer
-	49, // 19: consent.v1.ComparedAnswer.widest_before:type_name -> consent.v1.Answer
-	49, // 20: consent.v1.ComparedAnswer.widest_after:type_name -> consent.v1.Answer
-	11, // 21: consent.v1.ComparedAnswer.other_checks:type_name -> consent.v1.ComparedCheck
-	50, // 22: consent.v1.ComparedCheck.subject_type:type_name -> consent.v1.SubjectType
-	49, // 23: consent.v1.ComparedCheck.before:type_name -> consent.v1.Answer
-	49, // 24: consent.v1.ComparedCheck.after:type_name -> consent.v1.Answer
-	45, // 25: consent.v1.LaterConsent.given_at:type_name -> google.protobuf.Timestamp
-	45, // 26: consent.v1.StillRetracted.occurred_at:type_name -> google.protobuf.Timestamp
-	45, // 27: consent.v1.RecordUsesRequest.used_at:type_name -> google.protobuf.Timestamp
-	51, // 28: consent.v1.RecordUsesRequest.subjects:type_name -> consent.v1.SubjectList
-	52, // 29: consent.v1.RecordSignalRequest.signals:type_name -> consent.v1.Signals
-	45, // 30: consent.v1.RecordSignalRequest.occurred_at:type_name -> google.protobuf.Timestamp
-	0,  // 31: consent.v1.RecordSignalRequest.wait_for:type_name -> consent.v1.WaitFor
-	53, // 32: consent.v1.RecordedSignal.kind:type_name -> consent.v1.EventKind
-	44, // 33: consent.v1.RecordedSignal.effect:type_name -> consent.v1.Effect
-	18, // 34: consent.v1.RecordSignalResponse.recorded:type_name -> consent.v1.RecordedSignal
-	45, // 35: consent.v1.RecordSignalResponse.stamp:type_name -> google.protobuf.Timestamp
-	46, // 36: consent.v1.RecordSignalResponse.everywhere_within:type_name -> google.protobuf.Duration
-	13, // 37: consent.v1.RecordSignalResponse.still_retracted:type_name -> consent.v1.StillRetracted
-	43, // 38: consent.v1.ImportRow.events:type_name -> consent.v1.Event
-	21, // 39: consent.v1.ImportRows.rows:type_name -> consent.v1.ImportRow
-	20, // 40: consent.v1.ImportEventsRequest.import:type_name -> consent.v1.Import
-	22, // 41: consent.v1.ImportEventsRequest.rows:type_name -> consent.v1.ImportRows
-	44, // 42: consent.v1.ImportRowResult.effects:type_name -> consent.v1.Effect
-	54, // 43: consent.v1.ImportRowResult.status:type_name -> google.rpc.Status
-	13, // 44: consent.v1.ImportRowResult.still_retracted:type_name -> consent.v1.StillRetracted
-	24, // 45: consent.v1.ImportEventsResponse.results:type_name -> consent.v1.ImportRowResult
-	14, // 46: consent.v1.ImportEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
-	55, // 47: consent.v1.UndoImportResponse.flips:type_name -> consent.v1.Flip
-	45, // 48: consent.v1.ListedImport.began_at:type_name -> google.protobuf.Timestamp
-	45, // 49: consent.v1.ListedImport.undone_at:type_name -> google.protobuf.Timestamp
-	33, // 50: consent.v1.ListImportsResponse.imports:type_name -> consent.v1.ListedImport
-	55, // 51: consent.v1.ListImportsResponse.flips:type_name -> consent.v1.Flip
-	56, // 52: consent.v1.ListImportsResponse.estimate:type_name -> consent.v1.Estimate
-	57, // 53: consent.v1.GetRecordRequest.consistency:type_name -> consent.v1.Consistency
-	2,  // 54: consent.v1.PermissionRecord.state:type_name -> consent.v1.PermissionState
-	45, // 55: consent.v1.PermissionRecord.since:type_name -> google.protobuf.Timestamp
-	45, // 56: consent.v1.PermissionRecord.confirmed_at:type_name -> google.protobuf.Timestamp
-	45, // 57: consent.v1.PermissionRecord.last_used_at:type_name -> google.protobuf.Timestamp
-	45, // 58: consent.v1.PermissionRecord.valid_from:type_name -> google.protobuf.Timestamp
-	45, // 59: consent.v1.PermissionRecord.expires_at:type_name -> google.protobuf.Timestamp
-	53, // 60: consent.v1.Mark.kind:type_name -> consent.v1.EventKind
-	58, // 61: consent.v1.Mark.objection:type_name -> consent.v1.ObjectionKind
-	59, // 62: consent.v1.Mark.scope:type_name -> consent.v1.Scope
-	45, // 63: consent.v1.Mark.at:type_name -> google.protobuf.Timestamp
-	36, // 64: consent.v1.SubjectRecord.permissions:type_name -> consent.v1.PermissionRecord
-	37, // 65: consent.v1.SubjectRecord.marks:type_name -> consent.v1.Mark
-	60, // 66: consent.v1.SubjectRecord.attributes:type_name -> consent.v1.Attributes
-	45, // 67: consent.v1.SubjectRecord.erased_at:type_name -> google.protobuf.Timestamp
-	45, // 68: consent.v1.SubjectRecord.suppressed_at:type_name -> google.protobuf.Timestamp
-	45, // 69: consent.v1.SubjectRecord.restricted_at:type_name -> google.protobuf.Timestamp
-	45, // 70: consent.v1.SubjectRecord.newest_event_at:type_name -> google.protobuf.Timestamp
-	45, // 71: consent.v1.SubjectRecord.authorised_until:type_name -> google.protobuf.Timestamp
-	45, // 72: consent.v1.SubjectRecord.linked_at:type_name -> google.protobuf.Timestamp
-	37, // 73: consent.v1.SubjectRecord.linked_denials:type_name -> consent.v1.Mark
-	38, // 74: consent.v1.GetRecordResponse.record:type_name -> consent.v1.SubjectRecord
-	46, // 75: consent.v1.GetRecordResponse.age:type_name -> google.protobuf.Duration
-	57, // 76: consent.v1.ListEventsRequest.consistency:type_name -> consent.v1.Consistency
-	43, // 77: consent.v1.RecordedEvent.event:type_name -> consent.v1.Event
-	45, // 78: consent.v1.RecordedEvent.stamp:type_name -> google.protobuf.Timestamp
-	45, // 79: consent.v1.RecordedEvent.retained_until:type_name -> google.protobuf.Timestamp
-	45, // 80: consent.v1.RecordedEvent.retracted_at:type_name -> google.protobuf.Timestamp
-	41, // 81: consent.v1.ListEventsResponse.events:type_name -> consent.v1.RecordedEvent
-	3,  // 82: consent.v1.RecordService.WriteEvents:input_type -> consent.v1.WriteEventsRequest
-	5,  // 83: consent.v1.RecordService.RecordForm:input_type -> consent.v1.RecordFormRequest
-	15, // 84: consent.v1.RecordService.RecordUses:input_type -> consent.v1.RecordUsesRequest
-	17, // 85: consent.v1.RecordService.RecordSignal:input_type -> consent.v1.RecordSignalRequest
-	23, // 86: consent.v1.RecordService.ImportEvents:input_type -> consent.v1.ImportEventsRequest
-	26, // 87: consent.v1.RecordService.BeginImport:input_type -> consent.v1.BeginImportRequest
-	28, // 88: consent.v1.RecordService.UndoImport:input_type -> consent.v1.UndoImportRequest
-	32, // 89: consent.v1.RecordService.ListImports:input_type -> consent.v1.ListImportsRequest
-	30, // 90: consent.v1.RecordService.CountRecords:input_type -> consent.v1.CountRecordsRequest
-	35, // 91: consent.v1.RecordService.GetRecord:input_type -> consent.v1.GetRecordRequest
-	40, // 92: consent.v1.RecordService.ListEvents:input_type -> consent.v1.ListEventsRequest
-	4,  // 93: consent.v1.RecordService.WriteEvents:output_type -> consent.v1.WriteEventsResponse
-	6,  // 94: consent.v1.RecordService.RecordForm:output_type -> consent.v1.RecordFormResponse
-	16, // 95: consent.v1.RecordService.RecordUses:output_type -> consent.v1.RecordUsesResponse
-	19, // 96: consent.v1.RecordService.RecordSignal:output_type -> consent.v1.RecordSignalResponse
-	25, // 97: consent.v1.RecordService.ImportEvents:output_type -> consent.v1.ImportEventsResponse
-	27, // 98: consent.v1.RecordService.BeginImport:output_type -> consent.v1.BeginImportResponse
-	29, // 99: consent.v1.RecordService.UndoImport:output_type -> consent.v1.UndoImportResponse
-	34, // 100: consent.v1.RecordService.ListImports:output_type -> consent.v1.ListImportsResponse
-	31, // 101: consent.v1.RecordService.CountRecords:output_type -> consent.v1.CountRecordsResponse
-	39, // 102: consent.v1.RecordService.GetRecord:output_type -> consent.v1.GetRecordResponse
-	42, // 103: consent.v1.RecordService.ListEvents:output_type -> consent.v1.ListEventsResponse
-	93, // [93:104] is the sub-list for method output_type
-	82, // [82:93] is the sub-list for method input_type
-	82, // [82:82] is the sub-list for extension type_name
-	82, // [82:82] is the sub-list for extension extendee
-	0,  // [0:82] is the sub-list for field type_name
+	46, // 2: consent.v1.WriteEventsResponse.effects:type_name -> consent.v1.Effect
+	47, // 3: consent.v1.WriteEventsResponse.stamp:type_name -> google.protobuf.Timestamp
+	16, // 4: consent.v1.WriteEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
+	13, // 5: consent.v1.WriteEventsResponse.later_consents:type_name -> consent.v1.LaterConsent
+	9,  // 6: consent.v1.WriteEventsResponse.comparison:type_name -> consent.v1.Comparison
+	48, // 7: consent.v1.WriteEventsResponse.everywhere_within:type_name -> google.protobuf.Duration
+	15, // 8: consent.v1.WriteEventsResponse.still_retracted:type_name -> consent.v1.StillRetracted
+	14, // 9: consent.v1.WriteEventsResponse.ignored_consents:type_name -> consent.v1.IgnoredConsent
+	47, // 10: consent.v1.RecordFormRequest.submitted_at:type_name -> google.protobuf.Timestamp
+	49, // 11: consent.v1.RecordFormRequest.evidence:type_name -> consent.v1.Evidence
+	47, // 12: consent.v1.RecordFormResponse.stamp:type_name -> google.protobuf.Timestamp
+	8,  // 13: consent.v1.RecordFormResponse.ineffective:type_name -> consent.v1.IneffectiveChoice
+	1,  // 14: consent.v1.IneffectiveChoice.problem:type_name -> consent.v1.ChoiceProblem
+	10, // 15: consent.v1.Comparison.subjects:type_name -> consent.v1.ComparedSubject
+	50, // 16: consent.v1.Comparison.opened:type_name -> consent.v1.PeopleCount
+	11, // 17: consent.v1.ComparedSubject.answers:type_name -> consent.v1.ComparedAnswer
+	51, // 18: consent.v1.ComparedAnswer.before:type_name -> consent.v1.Answer
+	51, // 19: consent.v1.ComparedAnswer.after:type_name -> consent.v1.Answer
+	51, // 20: consent.v1.ComparedAnswer.widest_before:type_name -> consent.v1.Answer
+	51, // 21: consent.v1.ComparedAnswer.widest_after:type_name -> consent.v1.Answer
+	12, // 22: consent.v1.ComparedAnswer.other_checks:type_name -> consent.v1.ComparedCheck
+	52, // 23: consent.v1.ComparedCheck.subject_type:type_name -> consent.v1.SubjectType
+	51, // 24: consent.v1.ComparedCheck.before:type_name -> consent.v1.Answer
+	51, // 25: consent.v1.ComparedCheck.after:type_name -> consent.v1.Answer
+	47, // 26: consent.v1.LaterConsent.given_at:type_name -> google.protobuf.Timestamp
+	2,  // 27: consent.v1.IgnoredConsent.cause:type_name -> consent.v1.IgnoredCause
+	47, // 28: consent.v1.StillRetracted.occurred_at:type_name -> google.protobuf.Timestamp
+	47, // 29: consent.v1.RecordUsesRequest.used_at:type_name -> google.protobuf.Timestamp
+	53, // 30: consent.v1.RecordUsesRequest.subjects:type_name -> consent.v1.SubjectList
+	54, // 31: consent.v1.RecordSignalRequest.signals:type_name -> consent.v1.Signals
+	47, // 32: consent.v1.RecordSignalRequest.occurred_at:type_name -> google.protobuf.Timestamp
+	0,  // 33: consent.v1.RecordSignalRequest.wait_for:type_name -> consent.v1.WaitFor
+	55, // 34: consent.v1.RecordedSignal.kind:type_name -> consent.v1.EventKind
+	46, // 35: consent.v1.RecordedSignal.effect:type_name -> consent.v1.Effect
+	20, // 36: consent.v1.RecordSignalResponse.recorded:type_name -> consent.v1.RecordedSignal
+	47, // 37: consent.v1.RecordSignalResponse.stamp:type_name -> google.protobuf.Timestamp
+	48, // 38: consent.v1.RecordSignalResponse.everywhere_within:type_name -> google.protobuf.Duration
+	15, // 39: consent.v1.RecordSignalResponse.still_retracted:type_name -> consent.v1.StillRetracted
+	14, // 40: consent.v1.RecordSignalResponse.ignored_consents:type_name -> consent.v1.IgnoredConsent
+	45, // 41: consent.v1.ImportRow.events:type_name -> consent.v1.Event
+	23, // 42: consent.v1.ImportRows.rows:type_name -> consent.v1.ImportRow
+	22, // 43: consent.v1.ImportEventsRequest.import:type_name -> consent.v1.Import
+	24, // 44: consent.v1.ImportEventsRequest.rows:type_name -> consent.v1.ImportRows
+	46, // 45: consent.v1.ImportRowResult.effects:type_name -> consent.v1.Effect
+	56, // 46: consent.v1.ImportRowResult.status:type_name -> google.rpc.Status
+	15, // 47: consent.v1.ImportRowResult.still_retracted:type_name -> consent.v1.StillRetracted
+	14, // 48: consent.v1.ImportRowResult.ignored_consents:type_name -> consent.v1.IgnoredConsent
+	26, // 49: consent.v1.ImportEventsResponse.results:type_name -> consent.v1.ImportRowResult
+	16, // 50: consent.v1.ImportEventsResponse.uncovered:type_name -> consent.v1.UncoveredName
+	57, // 51: consent.v1.UndoImportResponse.flips:type_name -> consent.v1.Flip
+	47, // 52: consent.v1.ListedImport.began_at:type_name -> google.protobuf.Timestamp
+	47, // 53: consent.v1.ListedImport.undone_at:type_name -> google.protobuf.Timestamp
+	35, // 54: consent.v1.ListImportsResponse.imports:type_name -> consent.v1.ListedImport
+	57, // 55: consent.v1.ListImportsResponse.flips:type_name -> consent.v1.Flip
+	58, // 56: consent.v1.ListImportsResponse.estimate:type_name -> consent.v1.Estimate
+	59, // 57: consent.v1.GetRecordRequest.consistency:type_name -> consent.v1.Consistency
+	3,  // 58: consent.v1.PermissionRecord.state:type_name -> consent.v1.PermissionState
+	47, // 59: consent.v1.PermissionRecord.since:type_name -> google.protobuf.Timestamp
+	47, // 60: consent.v1.PermissionRecord.confirmed_at:type_name -> google.protobuf.Timestamp
+	47, // 61: consent.v1.PermissionRecord.last_used_at:type_name -> google.protobuf.Timestamp
+	47, // 62: consent.v1.PermissionRecord.valid_from:type_name -> google.protobuf.Timestamp
+	47, // 63: consent.v1.PermissionRecord.expires_at:type_name -> google.protobuf.Timestamp
+	55, // 64: consent.v1.Mark.kind:type_name -> consent.v1.EventKind
+	60, // 65: consent.v1.Mark.objection:type_name -> consent.v1.ObjectionKind
+	61, // 66: consent.v1.Mark.scope:type_name -> consent.v1.Scope
+	47, // 67: consent.v1.Mark.at:type_name -> google.protobuf.Timestamp
+	38, // 68: consent.v1.SubjectRecord.permissions:type_name -> consent.v1.PermissionRecord
+	39, // 69: consent.v1.SubjectRecord.marks:type_name -> consent.v1.Mark
+	62, // 70: consent.v1.SubjectRecord.attributes:type_name -> consent.v1.Attributes
+	47, // 71: consent.v1.SubjectRecord.erased_at:type_name -> google.protobuf.Timestamp
+	47, // 72: consent.v1.SubjectRecord.suppressed_at:type_name -> google.protobuf.Timestamp
+	47, // 73: consent.v1.SubjectRecord.restricted_at:type_name -> google.protobuf.Timestamp
+	47, // 74: consent.v1.SubjectRecord.newest_event_at:type_name -> google.protobuf.Timestamp
+	47, // 75: consent.v1.SubjectRecord.authorised_until:type_name -> google.protobuf.Timestamp
+	47, // 76: consent.v1.SubjectRecord.linked_at:type_name -> google.protobuf.Timestamp
+	39, // 77: consent.v1.SubjectRecord.linked_denials:type_name -> consent.v1.Mark
+	40, // 78: consent.v1.GetRecordResponse.record:type_name -> consent.v1.SubjectRecord
+	48, // 79: consent.v1.GetRecordResponse.age:type_name -> google.protobuf.Duration
+	59, // 80: consent.v1.ListEventsRequest.consistency:type_name -> consent.v1.Consistency
+	45, // 81: consent.v1.RecordedEvent.event:type_name -> consent.v1.Event
+	47, // 82: consent.v1.RecordedEvent.stamp:type_name -> google.protobuf.Timestamp
+	47, // 83: consent.v1.RecordedEvent.retained_until:type_name -> google.protobuf.Timestamp
+	47, // 84: consent.v1.RecordedEvent.retracted_at:type_name -> google.protobuf.Timestamp
+	43, // 85: consent.v1.ListEventsResponse.events:type_name -> consent.v1.RecordedEvent
+	4,  // 86: consent.v1.RecordService.WriteEvents:input_type -> consent.v1.WriteEventsRequest
+	6,  // 87: consent.v1.RecordService.RecordForm:input_type -> consent.v1.RecordFormRequest
+	17, // 88: consent.v1.RecordService.RecordUses:input_type -> consent.v1.RecordUsesRequest
+	19, // 89: consent.v1.RecordService.RecordSignal:input_type -> consent.v1.RecordSignalRequest
+	25, // 90: consent.v1.RecordService.ImportEvents:input_type -> consent.v1.ImportEventsRequest
+	28, // 91: consent.v1.RecordService.BeginImport:input_type -> consent.v1.BeginImportRequest
+	30, // 92: consent.v1.RecordService.UndoImport:input_type -> consent.v1.UndoImportRequest
+	34, // 93: consent.v1.RecordService.ListImports:input_type -> consent.v1.ListImportsRequest
+	32, // 94: consent.v1.RecordService.CountRecords:input_type -> consent.v1.CountRecordsRequest
+	37, // 95: consent.v1.RecordService.GetRecord:input_type -> consent.v1.GetRecordRequest
+	42, // 96: consent.v1.RecordService.ListEvents:input_type -> consent.v1.ListEventsRequest
+	5,  // 97: consent.v1.RecordService.WriteEvents:output_type -> consent.v1.WriteEventsResponse
+	7,  // 98: consent.v1.RecordService.RecordForm:output_type -> consent.v1.RecordFormResponse
+	18, // 99: consent.v1.RecordService.RecordUses:output_type -> consent.v1.RecordUsesResponse
+	21, // 100: consent.v1.RecordService.RecordSignal:output_type -> consent.v1.RecordSignalResponse
+	27, // 101: consent.v1.RecordService.ImportEvents:output_type -> consent.v1.ImportEventsResponse
+	29, // 102: consent.v1.RecordService.BeginImport:output_type -> consent.v1.BeginImportResponse
+	31, // 103: consent.v1.RecordService.UndoImport:output_type -> consent.v1.UndoImportResponse
+	36, // 104: consent.v1.RecordService.ListImports:output_type -> consent.v1.ListImportsResponse
+	33, // 105: consent.v1.RecordService.CountRecords:output_type -> consent.v1.CountRecordsResponse
+	41, // 106: consent.v1.RecordService.GetRecord:output_type -> consent.v1.GetRecordResponse
+	44, // 107: consent.v1.RecordService.ListEvents:output_type -> consent.v1.ListEventsResponse
+	97, // [97:108] is the sub-list for method output_type
+	86, // [86:97] is the sub-list for method input_type
+	86, // [86:86] is the sub-list for extension type_name
+	86, // [86:86] is the sub-list for extension extendee
+	0,  // [0:86] is the sub-list for field type_name
 }
 
 func init() { file_consent_v1_record_service_proto_init() }
@@ -3946,18 +4121,18 @@ func file_consent_v1_record_service_proto_init() {
 	file_consent_v1_permission_service_proto_init()
 	file_consent_v1_policy_service_proto_init()
 	file_consent_v1_record_service_proto_msgTypes[7].OneofWrappers = []any{}
-	file_consent_v1_record_service_proto_msgTypes[20].OneofWrappers = []any{
+	file_consent_v1_record_service_proto_msgTypes[21].OneofWrappers = []any{
 		(*ImportEventsRequest_Import)(nil),
 		(*ImportEventsRequest_Rows)(nil),
 	}
-	file_consent_v1_record_service_proto_msgTypes[38].OneofWrappers = []any{}
+	file_consent_v1_record_service_proto_msgTypes[39].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_consent_v1_record_service_proto_rawDesc), len(file_consent_v1_record_service_proto_rawDesc)),
-			NumEnums:      3,
-			NumMessages:   40,
+			NumEnums:      4,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

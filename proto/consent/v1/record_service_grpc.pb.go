@@ -66,8 +66,8 @@ type RecordServiceClient interface {
 	// permissions with terminal_equipment. Global Privacy Control and "do not sell" become an
 	// objection to each permission with `gpc: objection`.
 	//
-	// The call fails if the policy can't use any of the signals. A replay that changes nothing adds
-	// no log entry.
+	// The call fails if the policy can't use any of the signals. A replayed consent adds no log
+	// entry. A repeated opt-out does, so that it overrides a consent that arrives late.
 	RecordSignal(ctx context.Context, in *RecordSignalRequest, opts ...grpc.CallOption) (*RecordSignalResponse, error)
 	// ImportEvents writes any number of independent rows. An invalid row is reported, and the import
 	// continues.
@@ -243,8 +243,8 @@ type RecordServiceServer interface {
 	// permissions with terminal_equipment. Global Privacy Control and "do not sell" become an
 	// objection to each permission with `gpc: objection`.
 	//
-	// The call fails if the policy can't use any of the signals. A replay that changes nothing adds
-	// no log entry.
+	// The call fails if the policy can't use any of the signals. A replayed consent adds no log
+	// entry. A repeated opt-out does, so that it overrides a consent that arrives late.
 	RecordSignal(context.Context, *RecordSignalRequest) (*RecordSignalResponse, error)
 	// ImportEvents writes any number of independent rows. An invalid row is reported, and the import
 	// continues.
