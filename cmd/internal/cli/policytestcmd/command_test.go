@@ -11,6 +11,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/root"
+	"github.com/consentd/consentd/internal/lib/yamlfile"
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
@@ -148,7 +149,7 @@ func TestMistakesInAFile(t *testing.T) {
 		{tests, "missing key policy"},
 		{tests + "policy: other.yaml", "t.yaml:2: policy:"},
 		{tests + "policy: t.yaml", "t.yaml is invalid"},
-		{strings.Repeat("#", cli.MaxPolicyBytes+1), "1 MiB"},
+		{strings.Repeat("#", yamlfile.MaxBytes+1), "1 MiB"},
 	} {
 		wantOutput(t, writeBeside(t, policy, tt[0]), cli.ExitUsage, tt[1])
 	}
