@@ -141,8 +141,6 @@ func (e *eventRows) read() (row Row, document string, err error) {
 		switch {
 		case next.isLong || len(next.text) > textfile.RowBytes:
 			row.rejectEvent(next.text, unreadableRow(textfile.ErrRowTooLong))
-		case !textfile.IsValid([]string{string(next.text)}, e.file.encoding):
-			row.rejectEvent(next.text, errEncoding)
 		case !e.readEvent(&row, next.text):
 			continue
 		}

@@ -141,6 +141,7 @@ func open(sources []source, o Options) (*Reader, error) {
 	for _, f := range r.files {
 		f.positions = r.mergeHeader(f.header)
 	}
+	r.nameColumnsOfEmptyArrays()
 	r.separateAnswers()
 	if err := r.limitAllRows(); err != nil {
 		return nil, errors.Join(err, r.Close())

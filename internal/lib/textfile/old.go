@@ -13,6 +13,3 @@ func DetectEncoding(in io.Reader, stated string) (encoding string, hasBOM bool, 
 	}
 	return stated, false, CheckSignature(start)
 }
-
-// IsValid reports whether cells were decoded without errors, which Decode guarantees.
-func IsValid([]string, string) bool { return true }
