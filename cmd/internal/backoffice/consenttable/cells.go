@@ -24,8 +24,11 @@ func parseID(cell string) (string, *problem) {
 	switch {
 	case isNull(cell):
 		return "", &problem{what: "missing id", remedy: "exclude the row from the export"}
-	case strings.ContainsRune(cell, utf8.RuneError): // also true for invalid UTF-8
-		return "", &problem{what: "the id isn't valid UTF-8", remedy: "export the table as UTF-8"}
+	case strings.ContainsRune(cell, utf8.RuneError):
+		return "", &problem{
+			what:   "the id contains a corrupted character (U+FFFD)",
+			remedy: "export the table as UTF-8",
+		}
 	case subjectid.IsMongoValue(cell):
 		return "", &problem{
 			what:   "the id is wrapped in a MongoDB type such as ObjectId(...)",

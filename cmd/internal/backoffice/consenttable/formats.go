@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -43,6 +45,14 @@ func newCellReader(lines *textfile.Lines, parser *rowParser) (_ cellReader, titl
 		return objects, 0, nil
 	}
 
+	// An API returns [] on a day without rows. Like a bare header, it isn't a failed export.
+	if len(start) < textfile.SampleBytes && emptyArray.Match(text) {
+		for i := range columns {
+			columns[i].isSeen = true
+		}
+		return noRows{}, 0, nil
+	}
+
 	header := findHeader(string(start), columns)
 	switch {
 	case bytes.HasPrefix(text, []byte("```")):
@@ -62,6 +72,14 @@ func newCellReader(lines *textfile.Lines, parser *rowParser) (_ cellReader, titl
 	titles, err = countTitles(header.above, rows, parser)
 	return rows, titles, err
 }
+
+var emptyArray = regexp.MustCompile(`^\[\s*\]$`)
+
+// noRows reads a table without rows.
+type noRows struct{}
+
+func (noRows) next([]string) (int, error) { return 0, io.EOF }
+func (noRows) mayBeEscaped(string) bool   { return false }
 
 // headerPlace is a candidate for a file's header.
 type headerPlace struct {

@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/internal/lib/suggest"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/lists"
 )
 
 // Layout describes a table's columns. Each field is set by the flag of the same name. An empty
@@ -58,7 +59,7 @@ type AnswerColumn struct {
 	Permission string
 }
 
-// Validate returns an error if the flags are incomplete or contradict each other.
+// Validate returns an error if the flags are incomplete, ambiguous or contradict each other.
 func (l *Layout) Validate() error {
 	hasAnswers := len(l.Answers) > 0
 	hasTimestamps := l.GrantedAt != "" || (len(l.RevokedAt) > 0 && !hasAnswers)
@@ -99,6 +100,40 @@ func (l *Layout) Validate() error {
 	case hasRowPermission && hasAnswers && (len(l.Answers) > 1 || l.Answers[0].Permission != ""):
 		return errors.New("--purpose and --permission require a single --answer without " +
 			"=PERMISSION")
+	}
+	return l.checkNegativeNames()
+}
+
+// checkNegativeNames returns an error if a true would be taken for a consent, although the name of
+// its column or purpose says the opposite.
+func (l *Layout) checkNegativeNames() error {
+	if l.Values != nil || len(l.Answers) == 0 {
+		return nil
+	}
+
+	// A name from the policy, such as price_drop_alerts, is the use that a consent allows.
+	isNegative := func(name, permission string) bool {
+		purpose, _, _ := strings.Cut(permission, "/")
+		isOwnName := strings.EqualFold(name, purpose) || strings.EqualFold(name, permission)
+		return !isOwnName && lists.IsNegativeName(name)
+	}
+	const remedy = "If true is an opt-out, import it separately with --value true=no --value " +
+		"false=none. If true is a consent, add --value true=yes --value false=no. Spell true " +
+		"and false as in your table"
+
+	for _, column := range l.Answers {
+		if isNegative(column.Name, l.permissionOf(column)) {
+			return fmt.Errorf("ambiguous column %q: its name suggests an opt-out. %s",
+				column.Name, remedy)
+		}
+	}
+	for _, value := range slices.Sorted(maps.Keys(l.Purposes)) {
+		for _, permission := range l.Purposes[value] {
+			if isNegative(value, permission) {
+				return fmt.Errorf("ambiguous purpose %q: its name suggests an opt-out. %s",
+					value, remedy)
+			}
+		}
 	}
 	return nil
 }

@@ -92,6 +92,9 @@ func (r *reader) readAll(ctx context.Context) error {
 	if err := checkColumns(r.parser.columns, t.Rows); err != nil {
 		return err
 	}
+	if err := r.checkEmptyCells(); err != nil {
+		return err
+	}
 
 	t.Permissions = []Counts{}
 	for i, counts := range r.counts {
@@ -102,7 +105,7 @@ func (r *reader) readAll(ctx context.Context) error {
 	}
 	t.DoubtfulRows, t.Doubts = r.doubtful.rows, r.doubtful.list()
 	r.warnAboutEmptyFiles()
-	r.warnAboutEmptyCells()
+	r.warnAboutUntimedOptOuts()
 	return nil
 }
 
@@ -115,18 +118,23 @@ func (r *reader) warnAboutEmptyFiles() {
 	}
 }
 
-// warnAboutEmptyCells warns if empty cells may have lost opt-outs, or their order.
-func (r *reader) warnAboutEmptyCells() {
+// checkEmptyCells returns an error if the empty cells of a column may be its opt-outs.
+func (r *reader) checkEmptyCells() error {
 	p := r.parser
 	for _, cell := range p.answers {
 		lacksNo := cell.counts[Yes] > 0 && cell.counts[No] == 0
 		if lacksNo && cell.empty > 0 && p.layout.Empty == nil {
-			r.warnf("column %q has yeses and %s, but never a no. If false was exported as an "+
-				"empty cell, as by PHP, add --value '=no'. Otherwise add --value '=none'",
+			return fmt.Errorf("column %q has yeses and %s, but never a no. If false was exported "+
+				"as an empty cell, as by PHP, add --value '=no'. Otherwise add --value '=none'",
 				p.columns[cell.index].name, wording.CountOf(cell.empty, "empty cell"))
 		}
 	}
+	return nil
+}
 
+// warnAboutUntimedOptOuts warns if empty times may have lost the order of the answers.
+func (r *reader) warnAboutUntimedOptOuts() {
+	p := r.parser
 	if p.untimedOptOuts > 0 {
 		r.warnf("opt-outs in %s have no time, so they cancel every consent up to --at. If a "+
 			"person may have consented again, export an earlier time in column %q",

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules/event"
@@ -327,10 +326,10 @@ func (p *rowParser) parseProof(r *row, cells []string) *problem {
 	if cell := cellAt(cells, p.proof); !isNull(cell) {
 		r.granted.proof = cell
 	}
-	if len(r.granted.proof) > maxProofBytes || !utf8.ValidString(r.granted.proof) {
+	if len(r.granted.proof) > maxProofBytes {
 		return p.withColumn(p.proof, &problem{
 			what:   "invalid proof",
-			remedy: fmt.Sprintf("export a reference of at most %d bytes in UTF-8", maxProofBytes),
+			remedy: fmt.Sprintf("export a reference of at most %d bytes", maxProofBytes),
 		})
 	}
 

@@ -153,7 +153,7 @@ func TestExports(t *testing.T) {
 {"id":8.0,"ads":0.0,"at":1709283600250}
 {"id":9.0,"ads":null,"at":null}`},
 		"spreadsheet": {"\ufeffID; Ads ;At;Note, long\r\n7;TRUE;1709283600.25;\"a\r\nb\"\r\n;;;\r\n" +
-			" 8 ;FALSE;1709283600250000;caf\xe9\r\n9;;;\r\n\r\n"},
+			" 8 ;FALSE;1709283600250000;café\r\n9;;;\r\n\r\n"},
 		"mongoexport": {`{"id":{"$oid":"7"},"ads":true,"at":{"$date":"2024-03-01T09:00:00.25Z"}}
 {"id":{"$numberLong":"8"},"ads":false,"at":{"$date":{"$numberLong":"1709283600250"}}}`},
 		"dotted dates": {"id;ads;at\n7;1;01.03.2024 10:00:00.25\n8;0;1.3.2024, 9:00:00.25 UTC\n"},
@@ -197,7 +197,7 @@ func TestEvents(t *testing.T) {
 		"other columns mean nothing": {
 			wideLayout(),
 			"id,ads,at,status,unsubscribed,email_opt_in\n1,t,1709283600,inactive,true,\n" +
-				"2,,1709283600,,,true\n",
+				"2,NULL,1709283600,,,true\n",
 			[]string{"1 granted ads 2024-03-01 09:00:00"},
 		},
 		"last change": {
@@ -350,7 +350,14 @@ func TestInvalidTables(t *testing.T) {
 		"missing id":     {nil, wide + "NULL,f,1709283600\n", `line 2, column "id": missing id`},
 		"rounded id":     {nil, wide + "9.06123E+17,f,1709283600\n", "a number that a tool has rounded"},
 		"placeholder id": {nil, wide + "undefined,f,1709283600\n", `column "id": the id`},
-		"Latin-1 id":     {nil, wide + "j\xf6rg,f,1709283600\n", "isn't valid UTF-8"},
+		"Latin-1 id":     {nil, wide + "j\xf6rg,f,1709283600\n", "line 2 isn't UTF-8"},
+		"corrupted id":   {nil, wide + "j\uFFFDrg,f,1709283600\n", "corrupted character"},
+		"late Latin-1": {
+			nil, gzipped(wide + strings.Repeat(valid, 10_000) + "j\xf6rg,f,1709283600\n"),
+			"line 10002 isn't UTF-8",
+		},
+		"false as an empty cell": {nil, wide + valid + "2,,1709283600\n", "--value '=no'"},
+		"zero time of Go":        {nil, wide + "1,f,0001-01-01T00:00:00Z\n", "placeholder time"},
 
 		"unknown value": {
 			nil, wide + valid + "2,it's off,1709283600\n3,it's off,1709283600\n",
@@ -505,6 +512,69 @@ func FuzzParseNumeric(f *testing.F) {
 			t.Errorf("parseNumeric(%q) = %v, want %v", text, got, want)
 		}
 	})
+}
+
+func TestUnambiguousTimes(t *testing.T) {
+	for cell, want := range map[string]string{
+		"2024-04-25 9:05:00Z":           "2024-04-25 09:05:00",
+		"2024/04/25 09:05:00 +02:00":    "2024-04-25 07:05:00",
+		"14 Mar 2024 09:05:00 CET":      "2024-03-14 08:05:00",
+		"2024-04-25T09:05:00.25-0330":   "2024-04-25 12:35:00.25",
+		"2024-04-25 09:05:00.25 PM UTC": "2024-04-25 21:05:00.25",
+	} {
+		events, err := readEvents(t, wideLayout(), writeFiles(t, "id,ads,at\n7,f,"+cell+"\n"))
+		if diff := cmp.Diff([]string{"7 withdrawn ads " + want}, describe(events)); diff != "" {
+			t.Errorf("Read(%q) = %v, mismatch (-want +got):\n%s", cell, err, diff)
+		}
+	}
+}
+
+func TestEmptyArray(t *testing.T) {
+	for _, text := range []string{"[]", "[\r\n]\r\n"} {
+		table, err := readFiles(t, wideLayout(), writeFiles(t, text))
+		if err != nil || table.Rows != 0 || len(table.Warnings) > 0 {
+			t.Fatalf("Read(%q) = %+v, %v, want no rows and no warnings", text, table, err)
+		}
+		table.Close()
+	}
+}
+
+func TestNegativeNames(t *testing.T) {
+	const (
+		negative = "newsletter_opt_out optout OptedOut HasOptedOutOfEmail unsubscribed no_ads " +
+			"do_not_sell DoNotCall donotemail donotbulkemail ads_disabled is_suppressed dnc " +
+			"consent_withdrawn consent_revoked declined abgemeldet werbewiderspruch " +
+			"keine_werbung désinscrit prefs.opt_out blocked noemail nomarketing"
+		positive = "ok ads_ok consent newsletter_opt_in accepts_marketing subscribed granted " +
+			"analytics personalization offers notifications allow_tracking value status " +
+			"einwilligung consents.ads is_enabled consent_yes_no third_party_sharing news " +
+			"necessary functional preferences statistics accepted choice answer state"
+	)
+	for names, wantsValues := range map[string]bool{negative: true, positive: false} {
+		for name := range strings.FieldsSeq(names) {
+			column := with(wideLayout(), func(l *Layout) {
+				l.Answers[0] = AnswerColumn{name, "ads"}
+			})
+			purpose := with(purposeLayout(), func(l *Layout) {
+				l.Purposes = map[string][]string{name: {"ads"}}
+			})
+
+			for _, l := range []*Layout{column, purpose} {
+				if err := l.Validate(); (err != nil) != wantsValues {
+					t.Errorf("Validate(%s) = %v, want an error: %t", name, err, wantsValues)
+				}
+				l.Values = map[string]Answer{"true": No}
+				if err := l.Validate(); err != nil {
+					t.Errorf("Validate(%s) with values = %v, want nil", name, err)
+				}
+			}
+		}
+	}
+
+	own := with(wideLayout(), func(l *Layout) { l.Answers[0].Name = "price_drop_alerts" })
+	if err := own.Validate(); err != nil {
+		t.Errorf("Validate(a permission's own name) = %v, want nil", err)
+	}
 }
 
 func TestSilentPipeCanBeInterrupted(t *testing.T) {

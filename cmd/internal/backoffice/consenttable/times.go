@@ -1,6 +1,7 @@
 package consenttable
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -45,7 +46,9 @@ func parseWritten(cell string) (written dates.Time, isNever, isValid bool) {
 		return written, false, isValid
 	}
 	written, err := dates.Parse(cell)
-	return written, false, err == nil && !strings.Contains(cell, "CST") // Chicago, or China
+	isPlaceholder := errors.Is(err, dates.ErrNoDate)                   // such as 0001-01-01
+	hasAmbiguousZone := strings.Contains(strings.ToUpper(cell), "CST") // Chicago, or China
+	return written, false, isPlaceholder || (err == nil && !hasAmbiguousZone)
 }
 
 // parseAny parses a time in the past or in the future.

@@ -32,14 +32,16 @@ func NewCommand(c *cli.Context) *cobra.Command {
 name. Each FILE is CSV or TSV with a header, or JSON Lines, and may be gzipped. - is standard input.
 
 A yes is recorded as a consent and a no as a withdrawal. NULL records nothing. For a column in
-which true is an opt-out, add --value true=no --value false=none.
+which true is an opt-out, add --value true=no --value false=none. The command stops and asks for
+--value if a column's name suggests an opt-out, or if it has yeses and empty cells but never a no.
 
 With --updated-at, a yes never overrides an opt-out, because an unrelated change may have updated
 its row. Use --chosen-at if the column is the time of the answer, as in a log.
 
 All rows are validated first. If any is invalid, nothing is written and the exit code is 1. Opt-outs
 are written before consents, and imports are idempotent, so you can rerun an interrupted import. The
-caller needs the roles read and record.
+caller needs the roles read and record. If an opt-out equals a retracted event, the other rows are
+written and the exit code is 1.
 
 An id that may be damaged, such as 1.002, is written as spelled, but its line is reported and the
 exit code is 1, also with --dry-run and --compare. If such ids are real, add --literal-ids.
@@ -112,7 +114,7 @@ func importTable(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) e
 	if err := c.Print(&j.out, j.out.table); err != nil {
 		return err
 	}
-	return j.doubtfulIDs()
+	return errors.Join(j.stillRetracted(), j.doubtfulIDs())
 }
 
 // openJob checks the flags against the policy, and reads the table.

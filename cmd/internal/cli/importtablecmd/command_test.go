@@ -460,3 +460,38 @@ func TestEmptyFilesAreNamed(t *testing.T) {
 		}
 	}
 }
+
+// TestAmbiguousTables checks that an ambiguous table writes nothing, and that the advised flags
+// record its opt-out.
+func TestAmbiguousTables(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct{ column, rows, advice, flags string }{
+		"negative name": {
+			"picks_opt_out", "other,false,AT jörg,true,AT",
+			"--value true=no --value false=none", "--value true=no --value false=none",
+		},
+		"false as an empty cell": {"ok", "other,1,AT jörg,,AT", "--value '=no'", "--value =no"},
+		"code page": {
+			"ok", "other,1,AT j\xf6rg,0,AT", "--encoding windows-1252", "--encoding windows-1252",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			addr := startServer(t, policy)
+			rows := strings.NewReplacer("AT", monthsAgo(1), " ", "\n").Replace(tt.rows)
+			path := writeTable(t, "id,"+tt.column+",at", rows)
+			flags := "--answer " + tt.column + "=picks --chosen-at at "
+
+			got := clitest.Ask(t, addr, command(path, flags)...)
+			if got.Code == cli.ExitDone || !strings.Contains(got.Stderr, tt.advice) {
+				t.Errorf("import-table = %+v, want a failure with %q", got, tt.advice)
+			}
+			wantReasons(t, addr, map[string]string{
+				"other picks": "LEGITIMATE_INTEREST", "jörg picks": "LEGITIMATE_INTEREST",
+			})
+
+			clitest.Must(t, addr, command(path, flags+tt.flags)...)
+			wantReasons(t, addr, map[string]string{"jörg picks": "WITHDRAWN"})
+		})
+	}
+}

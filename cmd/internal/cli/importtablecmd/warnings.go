@@ -51,6 +51,17 @@ func (j *job) warnStillRetracted() error {
 	return nil
 }
 
+// stillRetracted returns an error if an opt-out had no effect. It fails the command only after the
+// other rows are written.
+func (j *job) stillRetracted() error {
+	if len(j.retracted) == 0 {
+		return nil
+	}
+	return fmt.Errorf("the other rows were written, but the opt-out in %s stays retracted: run "+
+		"the command in its warning, or remove the row from the export",
+		wording.CountOf(len(j.retracted), "row"))
+}
+
 // warnExpired warns about the people whose latest answer is an expired consent.
 func (j *job) warnExpired(ctx context.Context) error {
 	hasLifetime := slices.ContainsFunc(j.out.Permissions, func(c consenttable.Counts) bool {

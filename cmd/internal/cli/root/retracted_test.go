@@ -115,7 +115,13 @@ func TestAdvisedCommandReplacesRetractedOptOut(t *testing.T) {
 			want := strings.Replace(answerFor(t, addr, "anna"), "REFUSED", "WITHDRAWN", 1)
 			retractBlocking(t, addr, "anna")
 
-			stderr := send()
+			replay := clitest.Call{
+				Args: strings.Fields(command), Stdin: tt.file, Env: clitest.SettingsFor(t, addr),
+			}.Run(t)
+			if replay.Code == cli.ExitDone {
+				t.Errorf("replay = %+v, want a failure", replay)
+			}
+			stderr := replay.Stderr
 			advice := advisedCommand.FindAllStringSubmatch(stderr, -1)
 			if len(advice) != 1 || !strings.HasPrefix(advice[0][1], "record "+tt.advised) {
 				t.Fatalf("replay printed %q, want one command record %s", stderr, tt.advised)
