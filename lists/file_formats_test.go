@@ -1,8 +1,13 @@
 package lists
 
 import (
+	"bytes"
+	"compress/gzip"
 	"encoding/binary"
 	"fmt"
+	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"unicode/utf16"
@@ -51,8 +56,6 @@ func TestSubjects(t *testing.T) {
 		{"Abmeldungen, Mai\nTelefon;Datum\n0171 3920002;2026-01-02\n", "Telefon", "0171 3920002"},
 		{"Telefon;Datum\n+49 171 3920002;2026-01-02\n", "Telefon", "+49 171 3920002"},
 		{"0171 3920002;2026-01-02\n", "", "0171 3920002"},
-		{"email,name\na@x.org,M\xdcLLER\nb@x.org,\xab\xc9t\xe9\xbb \x85\x85\x85\x85\x85\n", "",
-			"a@x.org|b@x.org"}, // accented capitals don't imply another code page
 	} {
 		o := subjectsOnly
 		o.Column = tt.column
@@ -102,9 +105,9 @@ func TestEncodingsAndDelimiters(t *testing.T) {
 		name, file, encoding string
 		delimiter            rune
 	}{
-		{"Windows-1252", late, "", 0},
-		{"Windows-1252, late", late + strings.Repeat("x;b@x.org\n", 10_000), "", 0},
-		{"Windows-1252, said", late, "latin1", 0},
+		{"Windows-1252", late, "windows-1252", 0},
+		{"Mac Roman", "Name;E-Mail\nM\x9fller;a@x.org\n", "macintosh", 0},
+		{"Latin-1", late, "latin1", 0},
 		{"UTF-16", inUTF16("Name\tE-Mail\r\nMüller\ta@x.org\r\n", binary.BigEndian), "utf-16", 0},
 		{"bars, said", "Name|E-Mail\nMüller|a@x.org\n", "", '|'},
 		{"delimiters in quotes", "\"Name, Vorname, Titel\";E-Mail\nMüller;a@x.org\n", "", 0},
@@ -125,22 +128,36 @@ func TestEncodingsAndDelimiters(t *testing.T) {
 	}
 }
 
-// TestBrokenEncoding checks that only opt-outs are imported from rows with invalid bytes.
-func TestBrokenEncoding(t *testing.T) {
-	o := Options{Format: CSV, Permission: "newsletter/email",
-		Columns: map[string]string{"withdrawn_at": "out", "granted_at": "in"}}
-	const file = "name,email,in,out\nÄnne,a@x.org,,2020-01-02\n" +
-		"M\xfcller,b@x.org,2019-01-02,2020-01-02\n" +
-		"M\xfcller,c@x.org,2019-01-02,\nÜmit,d\xfc@x.org,,2020-01-02\n"
-	windows := strings.NewReplacer("Ä", "\xc4", "Ü", "\xdc", "\xfc", "\x81").Replace(file)
-	for encoding, list := range map[string]string{textfile.UTF8: file, "": windows} {
-		o.Encoding = encoding
-		var got []string
-		for _, row := range readList(t, o, list) {
-			got = append(got, fmt.Sprintf("%s %s", row.Subject, outcome(row)))
-		}
-		equal(t, encoding, got, []string{"a@x.org no", "b@x.org no+UNREADABLE_ROW",
-			"c@x.org UNREADABLE_ROW", " UNREADABLE_ROW"})
+// TestOtherEncodingIsRefusedFirst puts one foreign byte far into a file, in each kind of input.
+func TestOtherEncodingIsRefusedFirst(t *testing.T) {
+	const good = "email\na@x.org\n"
+	list := good + strings.Repeat("b@x.org\n", 20_000) + "\xb3ukasz@x.org\n"
+
+	var packed bytes.Buffer
+	zipper := gzip.NewWriter(&packed)
+	must[int](t)(io.WriteString(zipper, list))
+	noError(t, zipper.Close())
+
+	file := writeList(t, "b.csv", list)
+	noError(t, os.WriteFile(filepath.Join(filepath.Dir(file), "a.csv"), []byte(good), 0o600))
+
+	for name, tt := range map[string]struct{ path, stdin string }{
+		"file":         {path: file},
+		"folder":       {path: filepath.Dir(file)},
+		"gzip":         {path: writeList(t, "b.csv.gz", packed.String())},
+		"ZIP":          {path: writeZIP(t, "a.csv", good, "b.csv", list)},
+		"pipe":         {"-", list},
+		"gzipped pipe": {"-", packed.String()},
+	} {
+		o := subjectsOnly
+		o.Stdin = strings.NewReader(tt.stdin)
+		err := openError(t, o, tt.path)
+		hasText(t, name, err, "line 20003 isn't UTF-8")
+		equal(t, name, textfile.ProblemOf(err), textfile.WrongEncoding)
+
+		o.Encoding, o.Stdin = "windows-1250", strings.NewReader(tt.stdin)
+		ids := subjects(t, openList(t, o, tt.path))
+		equal(t, name, ids[len(ids)-1], "łukasz@x.org")
 	}
 }
 
@@ -153,10 +170,10 @@ func TestUnsupportedFiles(t *testing.T) {
 		{"a PDF", "%PDF-1.7\n", "export the list as CSV"},
 		{"a photo", "\xff\xd8\xff\xe0\x00\x10JFIF", "use a CSV or .xlsx file"},
 		{"gzip", "\x1f\x8b\x08\x00", "truncated or corrupt"},
-		{"UTF-16", "i\x00d\x00\n\x00a\x00@\x00b\x00\n\x00", "without a byte order mark"},
+		{"UTF-16", "i\x00d\x00\n\x00a\x00@\x00b\x00\n\x00", "line 1 isn't UTF-8"},
 		{"Cyrillic", "email,name\na@x.org,\xcd\xe0\xf1\xe0 \xc4\xee\xef\xf3\xf1\xea\xe0\n",
 			"save the file as UTF-8"},
-		{"a binary file", "\x00\x01\x02,\x03", "not a text file"},
+		{"a binary file", "\n\x00\x01\x02,\x03", "not a text file"},
 		{"an empty file", "\n\r\n", "empty"},
 		{"an empty file with a mark", "\xef\xbb\xbf", "empty"},
 		{"a header that never ends", "\"id,name\n1,x\n", "invalid header in line 1"},

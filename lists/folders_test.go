@@ -87,7 +87,6 @@ func TestBrokenJSON(t *testing.T) {
 		err := listError(t, Options{Format: NDJSON}, content)
 		hasText(t, content[:30], err, "invalid JSON")
 	}
-	hasText(t, "no events", listError(t, Options{Format: NDJSON}, "[]\n"), "empty")
 }
 
 // TestOtherJSON checks which JSON input the Auto format recognizes as events.

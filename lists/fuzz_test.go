@@ -2,7 +2,6 @@ package lists
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"io"
 	"os"
@@ -96,12 +95,6 @@ func fuzzRows(t *testing.T, r *Reader, lines int) {
 		row, err := r.Next()
 		if errors.Is(err, io.EOF) {
 			return
-		}
-		var broken *json.SyntaxError
-		if errors.As(err, &broken) || errors.Is(err, io.ErrUnexpectedEOF) ||
-			err != nil && strings.Contains(err.Error(), "damaged") ||
-			err != nil && strings.Contains(err.Error(), "corrupt") {
-			return // streams aren't validated up front, so they can fail after the first event
 		}
 		noError(t, err)
 		if r.files[0].json != jsonLines || r.files[0].isObjects { // a line may have several rows

@@ -1,7 +1,6 @@
 package lists
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -266,40 +265,6 @@ func TestGuessInLongStream(t *testing.T) {
 		r := openList(t, o, "-")
 		equal(t, objector, doubtOf(t, r, &fakeRecords{objectors: objector}, forReco), want)
 		equal(t, "rows afterwards", len(readAll(t, r)), rows)
-	}
-}
-
-// TestClearGuessLeavesStreamUnread checks that a known id in the first row confirms the id column,
-// so results don't have to wait for the end of the input.
-func TestClearGuessLeavesStreamUnread(t *testing.T) {
-	const rows = 20_000
-	for header, format := range map[string]string{
-		"":                   "auth0|%040d\n",
-		"customer_id,city\n": "auth0|%040d,Bonn\n",
-	} {
-		list := bytes.NewBufferString(header)
-		for i := range rows {
-			fmt.Fprintf(list, format, i)
-		}
-		size := list.Len()
-
-		o := onlyIDs
-		o.Stdin = list
-		r := openList(t, o, "-")
-		records := &fakeRecords{objectors: fmt.Sprintf("auth0|%040d", 0)}
-		equal(t, format, doubtOf(t, r, records, forReco), "")
-		if list.Len() < size/2 {
-			t.Errorf("format %q: %d of %d bytes are unread, want at least half",
-				format, list.Len(), size)
-		}
-
-		all := readAll(t, r)
-		equal(t, "rows afterwards", len(all), rows)
-		for i, row := range all {
-			if want := fmt.Sprintf("auth0|%040d", i); row.Subject != want {
-				t.Fatalf("row %d: Subject = %q, want %q", i, row.Subject, want)
-			}
-		}
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -16,9 +17,11 @@ import (
 // writeBack reads a file, and writes its rows back with an added column.
 func writeBack(t *testing.T, name, text string, added ...string) string {
 	t.Helper()
-	r, err := OpenFiles(t.Context(), []MemoryFile{{Name: name, Data: []byte(text)}}, Options{
-		Format: Auto, Permission: "newsletter/email", Undecided: true,
-	})
+	o := Options{Format: Auto, Permission: "newsletter/email", Undecided: true}
+	if !utf8.ValidString(text) {
+		o.Encoding = "windows-1252"
+	}
+	r, err := OpenFiles(t.Context(), []MemoryFile{{Name: name, Data: []byte(text)}}, o)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -41,7 +41,7 @@ func TestOpenErrors(t *testing.T) {
 	}{
 		{"choose auto, mailchimp, csv or ndjson", Options{}},
 		{"format ndjson doesn't support an id column", Options{Format: NDJSON, Column: "id"}},
-		{"use utf-8", Options{Format: CSV, SubjectsOnly: true, Encoding: "ebcdic"}},
+		{"unknown encoding", Options{Format: CSV, SubjectsOnly: true, Encoding: "ebcdic"}},
 		{"byte order mark", Options{Format: CSV, SubjectsOnly: true, Encoding: "utf-16"}},
 		{"invalid delimiter", Options{Format: CSV, SubjectsOnly: true, Delimiter: '"'}},
 		{`good.csv: column "id1" not found (available: "email", "when")`,
@@ -94,7 +94,7 @@ func TestUnreadablePaths(t *testing.T) {
 		{"campaigns.csv: no id or email column", mailchimpOptions,
 			[]string{writeZIP(t, "campaigns.csv", "Title,Sent\n")}},
 		{"list.csv: zip: checksum error", mailchimpOptions, []string{damaged}},
-		{"invalid header in line 1",
+		{"line 1 isn't UTF-8",
 			Options{Format: CSV, SubjectsOnly: true, Encoding: "utf-8"}, []string{noText}},
 		{"standard input isn't available", subjectsOnly, []string{"-"}},
 		{"only once", from, []string{"-", "-"}},

@@ -122,7 +122,7 @@ func (t *tableRows) read(row *Row, rec textfile.Record) {
 			return
 		}
 		row.Err = rowError(reasonLostDenial, "the row has %d extra cells, which may contain an "+
-			"opt-out: pass the list as a file instead of standard input", beyond)
+			"opt-out: name their columns in the header", beyond)
 		return
 	}
 

@@ -163,8 +163,12 @@ func TestFormsOfLists(t *testing.T) {
 		events := map[string]string{}
 		for form, save := range forms {
 			list := strings.NewReplacer("-02", "-25", "-05", "-25").Replace(plainLists[name])
-			got := clitest.Ask(t, addr, importArgs(clitest.WriteFile(t, "list.csv", save(list)),
-				"--dry-run", "--at", "2024-06-01", "-o", "json")...)
+			args := importArgs(clitest.WriteFile(t, "list.csv", save(list)),
+				"--dry-run", "--at", "2024-06-01", "-o", "json")
+			if form == "Windows-1252" {
+				args = append(args, "--encoding", form)
+			}
+			got := clitest.Ask(t, addr, args...)
 			var out struct{ Events map[string]int }
 			if err := json.Unmarshal([]byte(got.Stdout), &out); err != nil ||
 				got.Code != cli.ExitDone {

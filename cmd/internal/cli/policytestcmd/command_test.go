@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/text/encoding/unicode"
+
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/root"
 	"github.com/consentd/consentd/internal/lib/yamlfile"
@@ -188,4 +190,25 @@ func TestManual(t *testing.T) {
 		return string(regexp.MustCompile("(?s)```yaml[ a-z]*\n(" + start + ".*?)```").FindSubmatch(page)[1])
 	}
 	wantOutput(t, writeBeside(t, block("purposes:"), block("policy:")), cli.ExitDone, "2 tests")
+}
+
+// TestFilesFromPowerShell reads UTF-16 with capitalized booleans, in each local policy command.
+func TestFilesFromPowerShell(t *testing.T) {
+	save := func(text string) string {
+		encoder := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder()
+		text = strings.NewReplacer("true", "True", "\n", "\r\n").Replace(text)
+		encoded, err := encoder.String(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return encoded
+	}
+	path := writeBeside(t, save(policy), save("policy: policy.yaml\ntests:\n"+
+		"- {name: a test, check: {similar_goods: true}, expect: {ads: DENY}}\n"))
+	wantOutput(t, path, cli.ExitDone, "")
+
+	got := clitest.Run(t, "policy", "validate", filepath.Join(filepath.Dir(path), "policy.yaml"))
+	if got.Code != cli.ExitDone {
+		t.Errorf("policy validate = %+v, want success", got)
+	}
 }

@@ -59,6 +59,18 @@ func TestSettingsPrecedence(t *testing.T) {
 	}
 }
 
+func TestSettingsKeepTheirSpelling(t *testing.T) {
+	for _, name := range []string{"0010", "2.10", "1e3", "0x1f", "1_000", "2024-01-02"} {
+		for _, text := range []string{"tenant: " + name, "addr: &a " + name + "\ntenant: *a"} {
+			file := clitest.WriteFile(t, "consentd.yaml", text+"\ntimeout:\n")
+			c, _ := loadSettings(t, []string{"subject", "--config", file}, nil)
+			if c.Tenant() != name {
+				t.Errorf("Tenant() with %q = %s, want %s", text, c.Tenant(), name)
+			}
+		}
+	}
+}
+
 // loadSettings applies the settings without running the command.
 func loadSettings(t *testing.T, args, env []string) (*cli.Context, *cobra.Command) {
 	t.Helper()
@@ -154,7 +166,7 @@ func TestSettingsRefused(t *testing.T) {
 	}{
 		{"a misspelt key", "adr: x:1\n", nil, `unknown setting "adr"`},
 		{"a nested key", "serve:\n  listen: x:1\n", nil, `unknown setting "serve.listen"`},
-		{"a mapping of numbers", "addr: {1: x}\n", nil, "got the mapping"},
+		{"an empty mapping", "addr: {}\n", nil, "got a mapping"},
 		{"a setting of one call", "dry_run: true\n", nil, `unknown setting "dry_run"`},
 		{"a file in a file", "config: other.yaml\n", nil, `unknown setting "config"`},
 		{"no YAML", "addr: [\n", nil, "failed to read"},
