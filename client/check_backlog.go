@@ -55,12 +55,6 @@ func (c *call) weight() int64 { return int64(max(c.size, minCheckWeight)) }
 // awaitedWeight returns that share while the caller waits.
 func (c *call) awaitedWeight() int64 { return awaitedFactor * c.weight() }
 
-// timeLeft returns the time until the call's deadline. Every check has one.
-func (c *call) timeLeft(ctx context.Context) time.Duration {
-	left, _ := timeLeft(ctx, c.deadline)
-	return left
-}
-
 // place waits for room in the window, and puts a call on a stream. It also reports whether the
 // caller must flush the stream's queue.
 func (p *streamPool) place(
@@ -79,8 +73,7 @@ func (p *streamPool) place(
 
 // reject returns errBacklog after a pause.
 func reject(ctx context.Context, deadline time.Time) error {
-	left, _ := timeLeft(ctx, deadline)
-	time.Sleep(min(rejectionPause, left))
+	time.Sleep(min(rejectionPause, timeLeft(ctx, deadline)))
 	return errBacklog
 }
 
@@ -157,5 +150,5 @@ func (s *checkStream) isBehind(ctx context.Context, c *call) bool {
 	if s.replica != nil {
 		rtt = s.replica.health.RTT()
 	}
-	return s.progress.IsBehind(c.sentAt, c.timeLeft(ctx), rtt)
+	return s.progress.IsBehind(c.sentAt, timeLeft(ctx, c.deadline), rtt)
 }

@@ -44,12 +44,12 @@ func (c *Client) lastServer(ctx context.Context, stream *checkStream) *replica {
 	return nil
 }
 
-// timeLeft returns the time until a check's deadline, and whether it has one.
-func timeLeft(ctx context.Context, deadline time.Time) (left time.Duration, limited bool) {
-	if d, hasDeadline := ctx.Deadline(); hasDeadline {
-		deadline = d
+// timeLeft returns the time until a check's deadline. If deadline is zero, ctx has the deadline.
+func timeLeft(ctx context.Context, deadline time.Time) time.Duration {
+	if deadline.IsZero() {
+		deadline, _ = ctx.Deadline()
 	}
-	return time.Until(deadline), !deadline.IsZero()
+	return time.Until(deadline)
 }
 
 // checkConnecting returns ErrUnreachable if a connection is unlikely before the deadline.
@@ -59,8 +59,7 @@ func (c *Client) checkConnecting(ctx context.Context, deadline time.Time) error 
 		return nil
 	}
 
-	left, limited := timeLeft(ctx, deadline)
-	if limited && !serverstate.MayOutlast(left, s.states.Outage()) {
+	if !serverstate.MayOutlast(timeLeft(ctx, deadline), s.states.Outage()) {
 		return ErrUnreachable
 	}
 	return nil
@@ -87,7 +86,7 @@ func (c *Client) awaitRedial(ctx context.Context, deadline time.Time) bool {
 	// A live host responds immediately, so don't wait for a redial that has already taken longer
 	// than the caller has left.
 	elapsed, _ := c.servers().states.Redialing()
-	if left, limited := timeLeft(ctx, deadline); limited && left < elapsed {
+	if timeLeft(ctx, deadline) < elapsed {
 		return false
 	}
 
@@ -120,9 +119,8 @@ func (c *Client) awaitRedial(ctx context.Context, deadline time.Time) bool {
 func (c *Client) isRetryUseless(
 	ctx context.Context, deadline time.Time, err error, pause time.Duration,
 ) bool {
-	left, limited := timeLeft(ctx, deadline)
 	// Failing fast would let callers send even more requests to overloaded replicas.
-	if !limited || errors.Is(err, consent.ErrOverloaded) {
+	if errors.Is(err, consent.ErrOverloaded) {
 		return false
 	}
 
@@ -139,6 +137,8 @@ func (c *Client) isRetryUseless(
 			outage = max(outage, bound)
 		}
 	}
+
+	left := timeLeft(ctx, deadline)
 	return left <= pause || !serverstate.MayOutlast(left, outage)
 }
 

@@ -2,9 +2,14 @@ package client
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 // wantAllAtSidecar fails if the fallbacks have got any request.
@@ -115,6 +120,73 @@ func TestSlowReplicasDoNotBypassSidecar(t *testing.T) {
 			missAndHits()
 			p.wantNoFailure()
 			p.wantAllAtSidecar()
+		}
+	})
+}
+
+// TestLostWritesKeepChecksAtSidecar has a sidecar that has seen writes which its replicas have
+// lost. The replicas don't know that, and would allow.
+func TestLostWritesKeepChecksAtSidecar(t *testing.T) {
+	const timeout = 50 * time.Millisecond
+	loss, err := status.New(codes.Unavailable, "lost writes").WithDetails(&errdetails.ErrorInfo{
+		Reason: "STALE", Metadata: map[string]string{apierrors.LostWritesKey: "true"},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for way, opts := range map[string][]Option{"stream": nil, "unary": {WithUnaryCalls()}} {
+		t.Run(way, func(t *testing.T) {
+			resetCallPool(t)
+			synctest.Test(t, func(t *testing.T) {
+				c, n := dialSidecar(t, append(opts, WithTimeout(timeout), quietly)...)
+				wantDenials := func(when string, pause time.Duration) {
+					for range 10 {
+						if c.Allowed(t.Context(), anna, newsletter) {
+							t.Fatalf("Allowed() %s = true, want false", when)
+						}
+						time.Sleep(pause)
+					}
+				}
+
+				n.replicas[0].stale.Store(loss)
+				wantDenials("across several streams", streamLifetime/3)
+
+				if err := c.Withdraw(t.Context(), nobody, newsletter); err != nil {
+					t.Fatal(err)
+				}
+				n.replicas[0].latency.Store(int64(timeout * 2 / 3))
+				wantDenials("after a write, at a slow sidecar", timeout)
+
+				// After the repair, the fallbacks are used again.
+				n.replicas[0].latency.Store(0)
+				n.replicas[0].stale.Store(nil)
+				time.Sleep(5 * time.Second)
+				for _, isFrozen := range []bool{false, true} {
+					n.replicas[0].freeze(isFrozen)
+					if !c.Allowed(t.Context(), anna, newsletter) {
+						t.Errorf("Allowed() after the repair = false, want true (frozen: %t)",
+							isFrozen)
+					}
+				}
+			})
+		})
+	}
+}
+
+// A server sends a failed check with a status and with results. The status decides, whatever the
+// results say.
+func TestFailedStreamCheckWithResultsFailsOver(t *testing.T) {
+	resetCallPool(t)
+	synctest.Test(t, func(t *testing.T) {
+		c, n := dialSidecar(t)
+		n.replicas[0].stale.Store(status.Convert(statusWithReason(t, codes.Unavailable, "STALE")))
+		n.replicas[1].denies.Store(true)
+		n.replicas[2].denies.Store(true)
+
+		answer, err := c.Check(t.Context(), Question{Subject: anna, Permission: newsletter})
+		if err != nil || answer.Allowed {
+			t.Errorf("Check() = allowed %t, %v, want the fallback's denial", answer.Allowed, err)
 		}
 	})
 }

@@ -288,7 +288,9 @@ func inBubbleWithReplica(t *testing.T, test func(*checkerFixture)) {
 				Cache: near, tenants: []string{"shop"}, seed: maphash.MakeSeed(),
 			},
 			t: t, replica: replica, stream: stream,
-			client: &Client{shared: &shared{o: options{now: time.Now}}, tenant: "shop"},
+			client: &Client{
+				shared: &shared{o: options{now: time.Now, timeout: defaultTimeout}}, tenant: "shop",
+			},
 		})
 	})
 }
