@@ -16,6 +16,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -24,6 +25,7 @@ import (
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/lib/yamlfile"
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/transport"
 	"github.com/google/uuid"
@@ -74,6 +76,11 @@ func New(policy string) (_ *Server, err error) {
 		}
 	}()
 
+	document, err := yamlfile.Read(strings.NewReader(policy))
+	if err != nil {
+		return nil, err
+	}
+
 	if s.node, err = cluster.Open(ctx, cluster.Options{InMemory: true}); err != nil {
 		return nil, err
 	}
@@ -84,7 +91,7 @@ func New(policy string) (_ *Server, err error) {
 	if _, _, err := s.node.PutPolicy(ctx, backend.PolicyPut{
 		Tenant:    "default",
 		RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
-		Document:  []byte(policy),
+		Document:  document,
 	}); err != nil {
 		return nil, err
 	}

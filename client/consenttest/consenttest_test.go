@@ -10,6 +10,7 @@ import (
 	"github.com/consentd/consentd/client/consenttest"
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"golang.org/x/text/encoding/unicode"
 )
 
 const policy = `
@@ -48,6 +49,24 @@ func TestNewReportsInvalidPolicy(t *testing.T) {
 	_, err := consenttest.New("purposes: {newsletter: {basis: consent}}")
 	if err == nil || !strings.Contains(err.Error(), "basis") {
 		t.Error(err)
+	}
+}
+
+// The CLI accepts these spellings, so an application's policy file may have them.
+func TestPolicyIsReadAsByCLI(t *testing.T) {
+	t.Parallel()
+	capitalized := strings.Replace(policy, "true", "True", 1)
+	utf16, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(policy)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, document := range []string{capitalized, utf16} {
+		s := consenttest.Start(t, document)
+		question := client.Question{Subject: "anna@example.com", Permission: "newsletter/email"}
+		if _, err := s.Check(t.Context(), question); err != nil {
+			t.Errorf("Check() with the policy %q = %v, want nil", document, err)
+		}
 	}
 }
 
