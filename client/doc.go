@@ -73,10 +73,10 @@
 // is open. Segment chunks are retried until their deadline, so that a server restart doesn't abort
 // a job.
 //
-// A write is assigned its request id before the first attempt, so retries are idempotent. After an
-// ambiguous failure, the outcome is unknown until a retry succeeds. An untimestamped event that can
-// grant a permission is stamped with the request id's time, so that it can't override a later
-// opt-out by arriving late.
+// A write is assigned its request id before the first attempt, and the server recognizes a form by
+// its content, so retries are idempotent. After an ambiguous failure, the outcome is unknown until
+// a retry succeeds. An untimestamped event that can grant a permission is stamped with the request
+// id's time, so that it can't override a later opt-out by arriving late.
 //
 // A call that records an opt-out returns at the caller's deadline, but the write continues in the
 // background. The outcome is therefore unknown, even if nothing has been sent yet. Store each form

@@ -81,14 +81,29 @@ var errorsByCode = map[codes.Code]error{
 // and uses the same reasons and statuses in each case. It wraps the matching sentinel from this
 // package, package consent or package context, for use with errors.Is.
 type Error struct {
-	// Reason is a reason from docs/errors.md, or UNCOVERED (see Withdraw). It is empty if no
-	// replica was reached, the response was lost, or the client is closed.
+	// Reason is a reason from docs/errors.md. It is empty if no replica was reached, the response
+	// was lost, or the client is closed.
 	Reason     string
 	RetryAfter time.Duration // if non-zero, how long to wait before retrying
 
 	status     *status.Status
 	cause      error
 	isComplete bool // consentd or this client wrote the status message, so use it as is
+	recorded   recorded
+}
+
+// recorded describes what a failed write has recorded nevertheless.
+type recorded struct {
+	revision string                        // empty if nothing is known to be recorded
+	form     *consentv1.RecordFormResponse // nil unless a server has handled a form
+}
+
+// recordedDespite returns what a write has recorded despite its error, which may be nil.
+func recordedDespite(err error) recorded {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.recorded
+	}
+	return recorded{}
 }
 
 // Error returns the cause of the error and a remedy.
@@ -162,6 +177,9 @@ func statusError(s *status.Status) *Error {
 			e.Reason = detail.GetReason()
 			e.cause = causeOf(detail)
 			e.isComplete = true
+			e.recorded.revision = detail.GetMetadata()["revision"]
+		case *consentv1.RecordFormResponse: // follows the ErrorInfo
+			e.recorded = recorded{detail.GetRevision(), detail}
 		case *errdetails.RetryInfo:
 			e.RetryAfter = detail.GetRetryDelay().AsDuration()
 		}

@@ -194,8 +194,8 @@ func (c *Client) noteDuration(s *timeShare, err error) {
 	}
 }
 
-// refusedError is an authentication or authorization failure at some of the targets. It wraps
-// ErrUnreachable, so that the call is retried at another target.
+// refusedError is an error that only some servers may return, such as an authentication failure.
+// It wraps ErrUnreachable, so that the call is retried at another server.
 type refusedError struct{ error }
 
 func (e refusedError) Unwrap() []error { return []error{e.error, ErrUnreachable} }

@@ -17,12 +17,14 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
 	"github.com/google/uuid"
+	"google.golang.org/grpc"
 )
 
 const formPolicy = `
 purposes:
   ads: {bases: [consent], profiling_for_marketing: true}
   stats: {bases: [consent]}
+  orders: {bases: [contract], necessary_for_contract: true}
   research: {bases: [consent], notice: {current: 3, min_material: 2}}
   news: {bases: [consent], direct_marketing: true, double_opt_in: true, channels: {email: }}
 `
@@ -32,7 +34,6 @@ type formRecords struct {
 	server.Records
 	writes       atomic.Int32
 	consentError error // returned for writes that contain a consent
-	noPreview    bool  // makes Preview fail
 }
 
 func (r *formRecords) Write(ctx context.Context, w backend.Write) (backend.WriteResult, error) {
@@ -42,13 +43,6 @@ func (r *formRecords) Write(ctx context.Context, w backend.Write) (backend.Write
 		return backend.WriteResult{}, r.consentError
 	}
 	return r.Records.Write(ctx, w)
-}
-
-func (r *formRecords) Preview(ctx context.Context, w backend.Write) (backend.WriteResult, error) {
-	if r.noPreview {
-		return backend.WriteResult{}, consent.ErrOverloaded
-	}
-	return r.Records.Preview(ctx, w)
 }
 
 // formFixture returns a fixture with formPolicy in the tenant "forms", and without servers.
@@ -108,7 +102,6 @@ func TestRecordForm(t *testing.T) {
 		earlier      choices // recorded first, dated a minute earlier
 		later        choices // recorded first, dated a minute later
 		consentError error
-		noPreview    bool
 
 		wantErr          error
 		wantText         string
@@ -131,11 +124,6 @@ func TestRecordForm(t *testing.T) {
 			wantErr: ErrNoEffect, optOutsRecorded: true, wantWrites: 1,
 			wantText:         "stats is still denied (REFUSED); the form's opt-outs are recorded",
 			wantAnswersAfter: reasons{"ads": "REFUSED", "stats": "REFUSED"},
-		},
-		{
-			name: "the same without answers", later: choices{"stats": false}, choices: mixed,
-			noPreview: true, wantErr: ErrNoEffect, wantText: "stats is superseded",
-			optOutsRecorded: true, wantWrites: 1,
 		},
 		{
 			name: "retried yes after a later yes", later: choices{"stats": true}, choices: mixed,
@@ -181,7 +169,7 @@ func TestRecordForm(t *testing.T) {
 		{
 			name: "full disk", choices: mixed, consentError: consent.ErrStorageFull,
 			wantErr: consent.ErrStorageFull, optOutsRecorded: true, mustRetry: true,
-			wantWrites:       3, // the server writes the opt-outs too
+			wantWrites:       3,
 			wantAnswersAfter: onlyOptOut,
 		},
 		{
@@ -191,12 +179,12 @@ func TestRecordForm(t *testing.T) {
 		},
 		{
 			name: "no source", choices: mixed, change: func(f *Form) { f.Source = "" },
-			wantErr: ErrInvalid, wantText: "Source", optOutsRecorded: true, wantWrites: 1,
+			wantErr: ErrInvalid, wantText: "source", optOutsRecorded: true, wantWrites: 1,
 			wantAnswersAfter: onlyOptOut,
 		},
 		{
 			name: "no reference", choices: mixed, change: func(f *Form) { f.Reference = "" },
-			wantErr: ErrInvalid, wantText: "Reference", optOutsRecorded: true, wantWrites: 1,
+			wantErr: ErrInvalid, wantText: "reference", optOutsRecorded: true, wantWrites: 1,
 		},
 		{
 			name: "invalid method", choices: mixed, change: func(f *Form) { f.Method = "implied" },
@@ -206,6 +194,36 @@ func TestRecordForm(t *testing.T) {
 			name: "long reference", choices: mixed,
 			change:  func(f *Form) { f.Reference = strings.Repeat("f", 600) },
 			wantErr: ErrInvalid, optOutsRecorded: true, wantWrites: 1, wantAnswersAfter: onlyOptOut,
+		},
+		{
+			name: "reference above the limit of a request", choices: mixed,
+			change:  func(f *Form) { f.Reference = strings.Repeat("f", 5<<20) },
+			wantErr: ErrInvalid, wantText: "too long", optOutsRecorded: true, wantWrites: 1,
+			wantAnswersAfter: onlyOptOut,
+		},
+		{
+			name: "source that isn't UTF-8", choices: mixed,
+			change:  func(f *Form) { f.Source = "men\xfc" },
+			wantErr: ErrInvalid, wantText: "source isn't valid UTF-8", optOutsRecorded: true,
+			wantWrites: 1, wantAnswersAfter: onlyOptOut,
+		},
+		{
+			name: "yes that isn't UTF-8", choices: choices{"ads": false, "st\xe4ts": true},
+			wantErr: ErrInvalid, wantText: "UTF-8", optOutsRecorded: true, wantWrites: 1,
+			wantAnswersAfter: onlyOptOut,
+		},
+		{
+			name: "no that isn't UTF-8", choices: choices{"ads": false, "st\xe4ts": false},
+			wantErr: ErrInvalid, wantText: "UTF-8", mustRetry: true, wantWrites: 1,
+			wantAnswersAfter: onlyOptOut,
+		},
+		{
+			name: "no to a contract", choices: choices{"orders": false}, wantWrites: 1,
+		},
+		{
+			name: "placeholder id", choices: mixed,
+			change:  func(f *Form) { f.Subject = "undefined" },
+			wantErr: ErrUnknownPermission, wantText: "placeholder", wantWrites: 1,
 		},
 		{
 			name: "local time taken for UTC", choices: mixed,
@@ -224,7 +242,7 @@ func TestRecordForm(t *testing.T) {
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			records := &formRecords{consentError: tt.consentError, noPreview: tt.noPreview}
+			records := &formRecords{consentError: tt.consentError}
 			log := new(logtest.Recorder)
 			c := r.dialForms(t, records, WithLogger(log.Logger()))
 			subject := uuid.NewString()
@@ -310,6 +328,161 @@ func TestRecordFormAfterLaterSuppression(t *testing.T) {
 
 	err = c.RecordForm(t.Context(), formAt("42", 0, map[string]bool{"ads": true}))
 	wantFormError(t, err, "ads is still denied (SUPPRESSED)", true, false)
+}
+
+// A later consent isn't the form's fault, and no retry can change it.
+func TestRecordFormLogsOverriddenOptOut(t *testing.T) {
+	t.Parallel()
+	log := new(logtest.Recorder)
+	c := formFixture(t).dialForms(t, new(formRecords), WithLogger(log.Logger()))
+	for _, form := range []Form{
+		formAt("42", 30*time.Minute, map[string]bool{"stats": true}),
+		formAt("42", 0, map[string]bool{"stats": false}),
+	} {
+		if err := c.RecordForm(t.Context(), form); err != nil {
+			t.Fatalf("RecordForm(%v) = %v, want nil", form.Choices, err)
+		}
+	}
+
+	if !strings.Contains(log.String(), laterConsentWarning) {
+		t.Errorf("RecordForm() logged %q, want %q", log.String(), laterConsentWarning)
+	}
+}
+
+// An outbox resends a form whose acknowledgement was lost. The person may have consented since.
+func TestResentFormKeepsNewerConsent(t *testing.T) {
+	t.Parallel()
+	c := formFixture(t).dialForms(t, new(formRecords), quietly)
+	no := formAt("42", 0, map[string]bool{"ads": false, "stats": false})
+	no.SubmittedAt = time.Now().Add(-time.Second)
+	if err := c.RecordForm(t.Context(), no); err != nil {
+		t.Fatal(err)
+	}
+
+	proof := &consentv1.Evidence{
+		Method: consentv1.Method_METHOD_WEB_FORM, Source: "banner", Reference: "banners/1",
+	}
+	err := errors.Join(c.Grant(t.Context(), "42", proof, "stats"), c.RecordForm(t.Context(), no))
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantReasons(t, c, "42", map[string]string{"ads": "REFUSED", "stats": "CONSENT"})
+}
+
+// A failed write may have recorded opt-outs. The session token must include them, or a cache that
+// lags would still allow.
+func TestFailedWritesAreRead(t *testing.T) {
+	t.Parallel()
+	form := func(choices map[string]bool) func(*Client, string) error {
+		return func(c *Client, subject string) error {
+			return c.RecordForm(t.Context(), formAt(subject, time.Minute, choices))
+		}
+	}
+	write := func(invalid *consentv1.Event) func(*Client, string) error {
+		return func(c *Client, subject string) error {
+			optOut := &consentv1.Event{
+				Subject: subject, Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
+				Scope: &consentv1.Scope{Permissions: []string{"ads"}},
+			}
+			_, err := c.Write(t.Context(),
+				&consentv1.WriteEventsRequest{Events: []*consentv1.Event{optOut, invalid}})
+			if err != nil && !strings.Contains(err.Error(), "opt-outs") {
+				t.Errorf("Write() = %v, want an error that mentions the opt-outs", err)
+			}
+			return err
+		}
+	}
+	sale := &consentv1.Attributes{
+		Relationship: consentv1.Relationship_RELATIONSHIP_CUSTOMER, Business: new(false),
+	}
+
+	r := formFixture(t)
+	for name, fail := range map[string]func(*Client, string) error{
+		"misspelled yes":        form(map[string]bool{"ads": false, "stat": true}),
+		"misspelled no":         form(map[string]bool{"ads": false, "stat": false}),
+		"yes without an effect": form(map[string]bool{"ads": false, "research": true}),
+		"invalid event": write(&consentv1.Event{
+			Kind: consentv1.EventKind_EVENT_KIND_GRANTED,
+		}),
+		"invalid event that is split": write(&consentv1.Event{
+			Kind: consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, Attributes: sale,
+		}),
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := r.dialForms(t, new(formRecords), WithNearCache(nearBytes), quietly)
+			subject := uuid.NewString()
+			err := c.RecordForm(t.Context(), formAt(subject, 0, map[string]bool{"ads": true}))
+			if err != nil || !c.Allowed(t.Context(), subject, "ads") {
+				t.Fatalf("RecordForm() = %v, want nil and an ALLOW", err)
+			}
+			before := c.session.revision()
+
+			if fail(c, subject) == nil {
+				t.Fatal("write succeeded, want an error")
+			}
+			if after := c.session.revision(); after.Index <= before.Index {
+				t.Errorf("session token = %v, want one after %v", after, before)
+			}
+			if c.Allowed(t.Context(), subject, "ads") {
+				t.Error("Allowed() after the opt-out = true, want false")
+			}
+		})
+	}
+}
+
+func TestRecordFormAtOlderServer(t *testing.T) {
+	t.Parallel()
+	older := fakeServer(t, func(s *grpc.Server) {
+		consentv1.RegisterRecordServiceServer(s, consentv1.UnimplementedRecordServiceServer{})
+	})
+	form := formAt("42", 0, map[string]bool{"ads": false})
+
+	c := dial(t, older, quietly)
+	err := c.RecordForm(t.Context(), form)
+	wantFormError(t, err, "upgrade", false, true)
+	if !errors.Is(err, consent.ErrUpgrade) || errors.Is(err, consent.ErrOutcomeUnknown) {
+		t.Errorf("RecordForm() = %v, want ErrUpgrade with a known outcome", err)
+	}
+	row := StoredForm{ID: 1, Subject: "42", Text: `{"choices": {"ads": false}}`, Millis: 1}
+	if done := c.DeliverForms(t.Context(), []StoredForm{row}); len(done) > 0 {
+		t.Errorf("DeliverForms() = %v, want no row", done)
+	}
+
+	upgraded := formFixture(t).serve(t, "127.0.0.1:0").address
+	c = dial(t, older, WithFallback(upgraded), WithTenant("forms"), quietly)
+	awaitNil(t, func() error {
+		if !slices.ContainsFunc(c.servers().replicas, func(r *replica) bool {
+			return r.order > 0 && r.health.State().IsRoutable()
+		}) {
+			return ErrUnreachable
+		}
+		return nil
+	})
+	if err := c.RecordForm(t.Context(), form); err != nil {
+		t.Errorf("RecordForm() with an upgraded fallback = %v, want nil", err)
+	}
+}
+
+// No retry finds the person behind a placeholder, so such a row must not stay queued.
+func TestDeliverFormsDropsPlaceholder(t *testing.T) {
+	t.Parallel()
+	log := new(logtest.Recorder)
+	c := formFixture(t).dialForms(t, new(formRecords), WithLogger(log.Logger()))
+	var rows []StoredForm
+	for i, choices := range []string{
+		`{"ads": false}`, `{"ads": false, "stats": true}`, `{"ads": true}`,
+	} {
+		rows = append(rows, StoredForm{
+			ID: int64(i + 1), Subject: "undefined", Text: choices, Millis: anHourAgo.UnixMilli(),
+		})
+	}
+
+	if done := c.DeliverForms(t.Context(), rows); !slices.Equal(done, []int64{1, 2, 3}) {
+		t.Errorf("DeliverForms() = %v, want [1 2 3]", done)
+	}
+	if got := strings.Count(log.String(), "form failed"); got != len(rows) {
+		t.Errorf("DeliverForms() logged %d failures, want %d:\n%s", got, len(rows), log)
+	}
 }
 
 func TestErase(t *testing.T) {

@@ -76,6 +76,11 @@ func EncodeForm(
 	return string(text), err
 }
 
+// formMethods are the methods by which a person can give a valid consent.
+var formMethods = []string{
+	"web_form", "app", "banner", "email", "sms", "phone", "paper", "in_person",
+}
+
 func (f *encodedForm) validate(subject string) error {
 	const maxBytes = 256 // the server's limit for ids and sources
 	fits := func(text string) bool { return len(text) <= maxBytes && utf8.ValidString(text) }

@@ -17,11 +17,8 @@ import (
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/google/uuid"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
@@ -29,16 +26,20 @@ import (
 // consent.ErrOutcomeUnknown, the write may have happened. A retry with the same request id never
 // writes twice.
 type WriteError struct {
-	RequestID string
-	Unknown   bool // whether the write may have happened
+	RequestID string // empty for a form, which needs none
+	Unknown   bool   // whether the write may have happened
 	Err       error
 }
 
 func (e *WriteError) Error() string {
+	text := e.Err.Error()
 	if e.Unknown && !errors.Is(e.Err, consent.ErrOutcomeUnknown) {
-		return fmt.Sprintf("request %s: %v (%v)", e.RequestID, consent.ErrOutcomeUnknown, e.Err)
+		text = fmt.Sprintf("%v (%s)", consent.ErrOutcomeUnknown, text)
 	}
-	return fmt.Sprintf("request %s: %v", e.RequestID, e.Err)
+	if e.RequestID == "" {
+		return text
+	}
+	return fmt.Sprintf("request %s: %s", e.RequestID, text)
 }
 
 // Unwrap returns the cause, preceded by consent.ErrOutcomeUnknown if the write may have happened.
@@ -57,8 +58,9 @@ func (e *WriteError) Unwrap() []error {
 // not to the context's deadline. The tenant defaults to the client's. Later checks by this client
 // reflect the write.
 //
-// There is one exception to atomicity. With consent.ErrStorageFull, the server still records the
-// blocking events if it can, and the error says so. Retry the whole request later.
+// Opt-outs are the exception to atomicity. If the server rejects the write, for example because of
+// an invalid consent or a full disk, it still records the valid opt-outs. The error says so, and
+// later checks by this client reflect them.
 //
 // An opt-out is never rejected, so a mistake in it doesn't cause an error. Inspect the response:
 //
@@ -123,9 +125,23 @@ func (c *Client) Write(
 // writeFunc sends a write with the given WaitFor, and retries it until ctx ends.
 type writeFunc[R any] func(ctx context.Context, waitFor consentv1.WaitFor) (R, error)
 
-// runWrite runs a write within the write timeout. If blocks is set, the write contains a blocking
-// event, and continues even after ctx is canceled.
-func runWrite[R writeReply](
+// writeWithin runs a write within the write timeout. If blocks is set, the write contains a
+// blocking event, and continues even after ctx is canceled.
+func writeWithin[R any](
+	ctx context.Context, c *Client, blocks bool, waitFor consentv1.WaitFor, write writeFunc[R],
+) (R, error) {
+	if blocks {
+		return writeDetached(ctx, c, waitFor, write)
+	}
+
+	ctx, cancel := withTimeout(ctx, c.o.writeTimeout)
+	defer cancel()
+	return write(ctx, waitFor)
+}
+
+// runWrite is like writeWithin, but also waits until the write is in effect everywhere, if the
+// request asks for that.
+func runWrite[R awaitableReply](
 	ctx context.Context, c *Client, request writeRequest, blocks bool, write writeFunc[R],
 ) (reply R, err error) {
 	// The write timeout may be shorter than the staleness bound, and a server would then reject the
@@ -137,13 +153,7 @@ func runWrite[R writeReply](
 		waitFor = consentv1.WaitFor_WAIT_FOR_COMMITTED
 	}
 
-	if blocks {
-		reply, err = writeDetached(ctx, c, waitFor, write)
-	} else {
-		limited, cancel := withTimeout(ctx, c.o.writeTimeout)
-		defer cancel()
-		reply, err = write(limited, waitFor)
-	}
+	reply, err = writeWithin(ctx, c, blocks, waitFor, write)
 	if err != nil || !waitsLocally {
 		return reply, err
 	}
@@ -239,26 +249,30 @@ func (c *Client) record(
 		return invalid("subject", "is empty: pass the person's id")
 	}
 
-	reply, err := c.Write(ctx, &consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
+	request := &consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
 		Subject:  subject,
 		Kind:     kind,
 		Evidence: proof,
 		Scope:    &consentv1.Scope{Permissions: permissions},
-	}}})
-	if err != nil || len(reply.GetUncovered()) == 0 {
+	}}}
+	reply, err := c.Write(ctx, request)
+	switch {
+	case err != nil || len(reply.GetUncovered()) == 0:
 		return err
+	case hasSwappedArguments(request, reply):
+		return errSwapped
+	default:
+		return uncoveredError(reply)
 	}
-	return uncoveredError(reply)
 }
+
+var errSwapped = asError(apierrors.WithText(apierrors.ErrUncovered,
+	"recorded, but the policy doesn't declare the permission: "+swappedAdvice))
 
 // uncoveredError returns the error for a write that used names that the policy doesn't declare.
 func uncoveredError(reply *consentv1.WriteEventsResponse) error {
-	return &Error{
-		Reason:     "UNCOVERED",
-		status:     status.New(codes.NotFound, "recorded, but "+uncoveredText(reply)),
-		cause:      ErrUnknownPermission,
-		isComplete: true,
-	}
+	text := "recorded, but " + uncoveredText(reply)
+	return asError(apierrors.WithText(apierrors.ErrUncovered, text))
 }
 
 // uncoveredText returns the cause and the remedy for a write's uncovered names.
@@ -297,6 +311,7 @@ func (c *Client) RecordSignal(
 			return nil, errObjectionDropped
 		}
 		c.logRetractedSignals(request, reply)
+		c.logIgnoredConsents(request, reply.GetIgnoredConsents())
 		return reply, err
 	}
 	return runWrite(ctx, c, request, true, write)
@@ -355,7 +370,6 @@ type writeRequest interface {
 type writeReply interface {
 	GetRevision() string
 	GetStamp() *timestamppb.Timestamp
-	GetEverywhereWithin() *durationpb.Duration
 }
 
 // sendWrite retries a write until it succeeds, is rejected, or times out.
@@ -385,6 +399,7 @@ func sendWrite[Q writeRequest, R writeReply](
 		// A rejected retry doesn't prove that earlier attempts failed to commit.
 		failed.Unknown = failed.Unknown || unknown
 		timeout = min(2*timeout, maxTimeout)
+		c.noteRecorded(recordedDespite(err), epoch)
 		return err
 	})
 	switch {
@@ -396,6 +411,15 @@ func sendWrite[Q writeRequest, R writeReply](
 
 	c.leader.update(reply.GetStamp(), c.o.now())
 	return reply, c.session.updateFromReply(reply, epoch)
+}
+
+// noteRecorded makes later checks include the events that a failed write has recorded. epoch is as
+// in sessionToken.update.
+func (c *Client) noteRecorded(r recorded, epoch uint64) {
+	if revision, err := consent.ParseRevision(r.revision); err == nil && r.revision != "" {
+		c.session.update(revision, epoch)
+		c.leader.update(r.form.GetStamp(), c.o.now())
+	}
 }
 
 // writeDetached runs a write that may carry an opt-out. Users often close the page right after

@@ -7,14 +7,20 @@ import (
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	"google.golang.org/protobuf/types/known/durationpb"
 )
+
+// awaitableReply is the response to a write that can wait until it is in effect everywhere.
+type awaitableReply interface {
+	GetEverywhereWithin() *durationpb.Duration
+}
 
 func waitsEverywhere(r writeRequest) bool {
 	return r.GetWaitFor() == consentv1.WaitFor_WAIT_FOR_EVERYWHERE
 }
 
 // awaitEverywhere blocks until a committed write is in effect everywhere.
-func awaitEverywhere[R writeReply](
+func awaitEverywhere[R awaitableReply](
 	ctx context.Context, c *Client, committed R, write writeFunc[R],
 ) error {
 	left := committed.GetEverywhereWithin().AsDuration()

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -218,10 +219,14 @@ func (c *Client) writeWithParts(
 		original.ValidateOnly = true
 		original.Compare = false
 		_, originalErr := sendWrite(ctx, c, original, c.records.WriteEvents)
-		if errors.Is(originalErr, ErrInvalid) {
-			return nil, originalErr
+		failed, isWriteError := errors.AsType[*WriteError](originalErr)
+		if !isWriteError || !errors.Is(failed, ErrInvalid) {
+			return nil, err
 		}
-		return nil, err
+		if recordedDespite(err).revision != "" {
+			failed.Err = fmt.Errorf("%w; the write's valid opt-outs are recorded", failed.Err)
+		}
+		return nil, failed
 	}
 	if err != nil {
 		return reply, err

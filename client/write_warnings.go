@@ -11,11 +11,25 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
+// These warnings apply to events and to forms.
+const (
+	laterConsentWarning = "later consent overrides an opt-out: if the person opted out after it, " +
+		"write the opt-out again without a time"
+	retractedWarning = "opt-out has no effect, because it equals a retracted event: if it is " +
+		"real, record it again with the same time and a new source"
+)
+
 // logWriteWarnings warns about events that may have no effect, such as one with a misspelled name.
 // It logs nothing for the nil response of a failed write.
 func (c *Client) logWriteWarnings(
 	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse,
 ) {
+	if hasSwappedArguments(r, reply) {
+		c.logWriteWarning(slog.LevelError, "event applies to no permission: "+swappedAdvice, r,
+			"permission", "(omitted)")
+		return
+	}
+
 	for _, unknown := range reply.GetUncovered() {
 		level, text := uncoveredWarning(r, reply, unknown.GetKind(), unknown.GetName())
 		c.logWriteWarning(level, text, r, unknown.GetKind(), unknown.GetName())
@@ -23,12 +37,40 @@ func (c *Client) logWriteWarnings(
 
 	c.logLaterConsents(r, reply)
 	c.logStillRetracted(r, reply)
+	c.logIgnoredConsents(r, reply.GetIgnoredConsents())
 
 	for i, event := range r.GetEvents() {
 		if text := eventWarning(event, i, reply); text != "" {
 			c.logEventWarning(text, r, event)
 		}
 	}
+}
+
+// swappedAdvice replaces the names of a write with swapped arguments, because they may be ids.
+const swappedAdvice = "check the permission's spelling, and pass the subject first, then the " +
+	"permission"
+
+// hasSwappedArguments reports whether an uncovered name of a write may be a person's id.
+func hasSwappedArguments(
+	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse,
+) bool {
+	uncovered := map[string]bool{}
+	hasNoPolicy := false
+	for _, unknown := range reply.GetUncovered() {
+		isTenant := unknown.GetKind() == "tenant"
+		if !isTenant && unknown.GetMessage() != "" {
+			return true // the server has recognized the subject as a permission
+		}
+		uncovered[unknown.GetName()] = true
+		hasNoPolicy = hasNoPolicy || isTenant
+	}
+
+	return slices.ContainsFunc(r.GetEvents(), func(event *consentv1.Event) bool {
+		return slices.ContainsFunc(event.GetScope().GetPermissions(), func(name string) bool {
+			name = strings.ToLower(name) // as the server reports it
+			return (hasNoPolicy || uncovered[name]) && lookSwapped(event.GetSubject(), name)
+		})
+	})
 }
 
 // logEventWarning logs a warning for each name in an event's scope.
@@ -54,8 +96,7 @@ func (c *Client) logStillRetracted(
 		}
 		event := r.GetEvents()[retracted.GetEvent()]
 
-		text := "opt-out has no effect, because it equals a retracted event: if it is real, " +
-			"record it again with the same time and a new source"
+		text := retractedWarning
 		if event.GetKind() == consentv1.EventKind_EVENT_KIND_ERASED { // EraseAt takes no source
 			text = "erasure has no effect, because it equals a retracted event: if it is real, " +
 				"erase the id again with the current time"
@@ -79,13 +120,21 @@ func (c *Client) logRetractedSignals(
 	}
 }
 
+// logIgnoredConsents logs the server's cause and remedy for each consent that it has ignored.
+func (c *Client) logIgnoredConsents(
+	r interface{ GetTenant() string }, ignored []*consentv1.IgnoredConsent,
+) {
+	for _, one := range ignored {
+		c.logWriteWarning(slog.LevelWarn, one.GetMessage(), r, "permission", one.GetPermission())
+	}
+}
+
 // logLaterConsents logs the consents that still apply because they are newer than an opt-out.
 func (c *Client) logLaterConsents(
 	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse,
 ) {
 	for _, later := range reply.GetLaterConsents() {
-		c.logWriteWarning(slog.LevelWarn, "later consent overrides an opt-out: if the "+
-			"person opted out after it, write the opt-out again without a time", r, "permission",
+		c.logWriteWarning(slog.LevelWarn, laterConsentWarning, r, "permission",
 			later.GetPermission())
 	}
 }
@@ -130,7 +179,12 @@ func eventWarning(event *consentv1.Event, i int, reply *consentv1.WriteEventsRes
 
 	// Don't warn about a refusal for an unknown id, because it is often a new user's first event.
 	expectsRecord := event.GetKind() != consentv1.EventKind_EVENT_KIND_REFUSED
+	isExplained := slices.ContainsFunc(reply.GetIgnoredConsents(),
+		func(ignored *consentv1.IgnoredConsent) bool { return int(ignored.GetEvent()) == i })
+
 	switch {
+	case isExplained:
+		return ""
 	case expectsRecord && slices.Contains(reply.GetUnknownSubjects(), uint32(i)):
 		return "opt-out recorded for an id without a record: check the id"
 	case isConsent && hasEffect(reply, i, consentv1.Effect_EFFECT_SUPERSEDED):
@@ -146,6 +200,10 @@ func eventWarning(event *consentv1.Event, i int, reply *consentv1.WriteEventsRes
 func hasEffect(reply *consentv1.WriteEventsResponse, i int, effect consentv1.Effect) bool {
 	effects := reply.GetEffects()
 	return i < len(effects) && effects[i] == effect
+}
+
+func isGrant(e *consentv1.Event) bool {
+	return e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED
 }
 
 func namesIn(s *consentv1.Scope) []string {
