@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -21,6 +22,8 @@ type mappedLayout struct {
 	grantsAtChange bool
 	// needsYes is set if a consent also requires a yes in an unmapped column.
 	needsYes bool
+	// hasConsentColumn is set if a column shows who consented, so that an empty cell is no consent.
+	hasConsentColumn bool
 }
 
 // mappedField is a field with its column.
@@ -37,6 +40,8 @@ var (
 		"attributes: map facts_at to a non-empty column")
 	errGrantTime = optionError(OptionAt, reasonNoTime,
 		"missing consent timestamp: map granted_at to a non-empty column")
+	errEmptyConsent = rowError(reasonNoTime, "the row shows no consent: fill in its time, or add "+
+		"--all-rows granted if everybody on the list has consented")
 )
 
 func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
@@ -88,7 +93,33 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 
 	uses[subject] = cmp.Or(uses[subject], "subject")
 	f.describe(o, s, l, l.consent, uses)
-	return l, nil
+	return l, l.checkTitle(f)
+}
+
+// checkTitle returns an error if a name such as unsubscribed.csv says that all rows are opt-outs,
+// but the mapping reads one of them as something else.
+func (l *mappedLayout) checkTitle(f *file) error {
+	title, meaning := f.denialTitle()
+	if !meaning.isDenial() || isDenialKind(l.allRows) || l.options.Permission == "" {
+		return nil
+	}
+
+	f.layout = l
+	line := 0
+	err := f.eachRow(func(row Row) bool {
+		lacksOptOut := !row.LostOptOut && !slices.ContainsFunc(row.Events, isDenial)
+		if lacksOptOut && row.Subject != "" {
+			line = row.Line
+		}
+		return line == 0
+	})
+	if err != nil || line == 0 {
+		return err
+	}
+	return fmt.Errorf("the name %s says that its people have opted out, but the mapped columns "+
+		"show no opt-out in line %d, so nothing was recorded: add --all-rows %s, or change the "+
+		"name if it is wrong", quoteValue(title), line,
+		strings.ToLower(strings.TrimPrefix(denialKinds[meaning].String(), "EVENT_KIND_")))
 }
 
 // inspectGrantColumn determines whether a timestamp in the granted_at column is enough to record a
@@ -110,6 +141,9 @@ func (l *mappedLayout) inspectGrantColumn(s *inferredSchema) {
 	mapsLastChange := l.grantsAtChange && l.consent.hasConsentFlag
 	hasUnmappedAnswer := hasYesOrNo && !namesConsent
 	l.needsYes = mapsLastChange || hasUnmappedAnswer
+
+	l.hasConsentColumn = l.options.Columns["granted_at"] != "" || l.consent.hasConsentFlag ||
+		l.consent.showsConsents()
 }
 
 func (l *mappedLayout) read(row *Row, cells []string) {
@@ -216,6 +250,13 @@ func (l *mappedLayout) defaultGrantTime(state *consentState) (interval, error) {
 	// A last-modified time alone doesn't imply consent. The row or the caller must state it.
 	if l.options.At.IsZero() && state.status != statusSubscribed {
 		return interval{}, errGrantTime
+	}
+
+	// Options.At only dates a consent. It doesn't turn an empty cell into one.
+	isStated := state.status == statusSubscribed || !state.agreed.isZero() ||
+		l.allRows == consentv1.EventKind_EVENT_KIND_GRANTED
+	if l.hasConsentColumn && !isStated {
+		return interval{}, errEmptyConsent
 	}
 
 	at, err := state.lastChange.undatedConsentTime(l.options)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/lib/textfile"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // TestMappedColumns reads one row per case. Each field=value pair becomes a mapped column that
@@ -36,7 +37,7 @@ func TestMappedColumns(t *testing.T) {
 			"withdrawn 2020-01-02T23:59:59.999"},
 		{"no withdrawal is no default grant", "withdrawn_at=;source=shop;method=web_form",
 			"! " + errNothingToRecord.Error()},
-		{"a mapped grant at the default time", "withdrawn_at=;granted_at=", "granted default v1"},
+		{"an empty time is no grant", "withdrawn_at=;granted_at=", "! " + errEmptyConsent.Error()},
 		{"an unreadable grant beside a withdrawal",
 			"granted_at=05/06/2019;withdrawn_at=2020-01-02;customer=yes", "withdrawn " +
 				`2020-01-02T23:59:59.999; but granted_at: "05/06/2019": ambiguous day and month`},
@@ -218,5 +219,87 @@ func TestUndatedFacts(t *testing.T) {
 			t.Errorf("UndatedFacts() with columns %v and At %v = %v, want %v",
 				tt.columns, tt.at, got, tt.want)
 		}
+	}
+}
+
+// TestEmptyCellIsNoConsent reads mapped lists with a default time, in which Ben has an empty cell.
+func TestEmptyCellIsNoConsent(t *testing.T) {
+	const agreed = "Mail,Agreed\nanna@x.org,2024-01-02\nben@x.org,\n"
+	for name, tt := range map[string]struct {
+		mapping, list string
+		all           consentv1.EventKind
+		isConsent     bool
+	}{
+		"mapped time":     {mapping: "granted_at=Agreed", list: agreed},
+		"placeholder":     {mapping: "granted_at=Agreed", list: strings.TrimSpace(agreed) + "NULL"},
+		"unmapped time":   {list: agreed},
+		"unmapped status": {list: "Mail,Status\nanna@x.org,subscribed\nben@x.org,\n"},
+		"only addresses":  {list: "Mail,City\nanna@x.org,Bonn\nben@x.org,\n", isConsent: true},
+		"all rows granted": {
+			mapping: "granted_at=Agreed", list: agreed, isConsent: true,
+			all: consentv1.EventKind_EVENT_KIND_GRANTED,
+		},
+		"stated by a status": {
+			mapping: "granted_at=Agreed", isConsent: true,
+			list: "Mail,Agreed,Status\nanna@x.org,2024-01-02,subscribed\nben@x.org,,subscribed\n",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			o := tableOptions(now.Add(-time.Hour), strings.Fields("subject=Mail "+tt.mapping)...)
+			o.Permission = "newsletter/email"
+			o.AllRows = tt.all
+
+			rows := readList(t, o, tt.list)
+			equal(t, "Anna's consent", slices.ContainsFunc(rows[0].Events, isConsent), true)
+			equal(t, "Ben's consent", slices.ContainsFunc(rows[1].Events, isConsent), tt.isConsent)
+		})
+	}
+}
+
+func TestMappedListOfOptOuts(t *testing.T) {
+	const header, left = "Mail,Since,Until\n", "anna@x.org,2024-01-02,2024-03-04\n"
+	const list = header + left + "ben@x.org,2024-01-02,\n"
+	for name, tt := range map[string]struct {
+		path, mappings string
+		all            consentv1.EventKind
+		want           string // part of the error
+	}{
+		"file name": {
+			path: writeList(t, "unsubscribed.csv", list), mappings: "granted_at=Since",
+			want: "no opt-out in line 2, so nothing was recorded: add --all-rows withdrawn",
+		},
+		"directory": {
+			path: writeZIP(t, "bounced/part-0.csv", list), mappings: "granted_at=Since",
+			want: "--all-rows undeliverable",
+		},
+		"title": {
+			path: writeList(t, "list.csv", "Unsubscribed\n"+list), mappings: "granted_at=Since",
+			want: "line 3",
+		},
+		"one empty time": {
+			path: writeList(t, "unsubscribed.csv", list), mappings: "withdrawn_at=Until",
+			want: "line 3",
+		},
+		"all rows have an opt-out": {
+			path:     writeList(t, "unsubscribed.csv", header+left),
+			mappings: "granted_at=Since withdrawn_at=Until",
+		},
+		"all rows withdrawn": {
+			path: writeList(t, "unsubscribed.csv", list), mappings: "granted_at=Since",
+			all: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
+		},
+		"other name": {path: writeList(t, "members.csv", list), mappings: "granted_at=Since"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			o := tableOptions(time.Time{}, strings.Fields("subject=Mail "+tt.mappings)...)
+			o.Permission = "newsletter/email"
+			o.AllRows = tt.all
+
+			if err := openError(t, o, tt.path); tt.want == "" {
+				noError(t, err)
+			} else {
+				hasText(t, "Open", err, tt.want)
+			}
+		})
 	}
 }
