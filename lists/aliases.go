@@ -22,8 +22,8 @@ func (l *autoLayout) addOtherIDs(row *Row, b *eventBuilder, elsewhere []channelD
 	for _, c := range l.otherAddresses {
 		addresses = append(addresses, findAddresses(c.cell(cells))...)
 	}
-	for _, address := range addresses {
-		b.copyDenials(row, address, isGeneral)
+	for i, address := range addresses {
+		b.copyDenials(row, address, isGeneral, i == 0 && !l.hasOwnAddress(cells))
 	}
 
 	// Parse the phone numbers only if one of the row's opt-outs applies to them.
@@ -37,12 +37,22 @@ func (l *autoLayout) addOtherIDs(row *Row, b *eventBuilder, elsewhere []channelD
 		phones, row.MissedPhone = l.phonesOf(cells)
 	}
 	phones = slices.DeleteFunc(phones, func(phone string) bool { return phone == b.subject })
-	for _, phone := range phones {
+	for i, phone := range phones {
 		if !slices.Contains(b.otherSubjects, phone) {
-			b.copyDenials(row, phone, isGeneral)
+			b.copyDenials(row, phone, isGeneral, i == 0 && !l.hasOwnPhone(cells))
 		}
 	}
 	b.addOtherChannels(row, elsewhere, phones, addresses)
+}
+
+// hasOwnAddress reports whether the id cell has an email address, even an invalid one.
+func (l *autoLayout) hasOwnAddress(cells []string) bool {
+	return strings.Contains(l.subjects.cell(cells), "@")
+}
+
+// hasOwnPhone reports whether the id cell has a phone number, even an invalid one.
+func (l *autoLayout) hasOwnPhone(cells []string) bool {
+	return l.subjects.isPhone && strings.ContainsFunc(l.subjects.cell(cells), unicode.IsDigit)
 }
 
 // readWithoutAddress reads a row whose id failed to parse with err, and records its opt-outs under
@@ -165,7 +175,10 @@ func (l *autoLayout) deniesGenerally(line int, cells []string) bool {
 // copyDenials copies the row's opt-outs to another id of the person. If the id is for a different
 // channel, such as a phone number in an email list, a general opt-out is widened to the whole
 // purpose.
-func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral bool) {
+//
+// A bounce concerns only the address or number to which the list's messages went. isMain is set if
+// id is the row's first one, as beside a customer number.
+func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral, isMain bool) {
 	if strings.EqualFold(id, strings.TrimSpace(b.subject)) {
 		return
 	}
@@ -174,12 +187,12 @@ func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral bool) {
 	isReached := channel == "" || isPhone == isPhoneChannel(channel)
 	for _, ev := range slices.Clone(row.Events) {
 		isOwn := isDenial(ev) && ev.GetSubject() == b.subject
-		isNarrow := ev.GetKind() == consentv1.EventKind_EVENT_KIND_UNDELIVERABLE ||
-			(ev.GetScope() != nil && !isGeneral)
+		isBounce := ev.GetKind() == consentv1.EventKind_EVENT_KIND_UNDELIVERABLE
+		isNarrow := isBounce || (ev.GetScope() != nil && !isGeneral)
 
 		// An email bounce or a newsletter opt-out doesn't apply to a phone number.
 		missesPhone := isPhone && !isReached && isNarrow
-		if !isOwn || missesPhone {
+		if !isOwn || missesPhone || (isBounce && !isMain) {
 			continue
 		}
 		other := row.addCopy(id, ev)

@@ -158,3 +158,45 @@ func TestAliasOptOutsWithOtherChannels(t *testing.T) {
 		}
 	}
 }
+
+func TestBounceBlocksOneAddress(t *testing.T) {
+	for name, tt := range map[string]struct{ permission, column, list, want string }{
+		"second address": {
+			"newsletter/email", "email",
+			"email,work_email,status\na@x.org,b@x.org,bounced", "a@x.org",
+		},
+		"mail headers": {
+			"newsletter/email", "to", "from,to,cc,status\nb@x.org,a@x.org,c@x.org,bounced", "a@x.org",
+		},
+		"customer number": {
+			"newsletter/email", "customer_id",
+			"customer_id,cc,email,status\nK1,b@x.org,a@x.org,bounced", "K1 a@x.org",
+		},
+		"only the second address": {
+			"newsletter/email", "email", "email,work_email,status\n,b@x.org,bounced", "b@x.org",
+		},
+		"second number": {
+			"newsletter/sms", "mobile",
+			"mobile,phone,status\n+491711234567,+491711234568,bounced", "+491711234567",
+		},
+		"a withdrawal is shared": {
+			"newsletter/email", "email",
+			"email,work_email,status\na@x.org,b@x.org,unsubscribed", "a@x.org b@x.org",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			o := Options{Format: Auto, Permission: tt.permission, Column: tt.column}
+			var blocked []string
+			for _, e := range readList(t, o, tt.list+"\n")[0].Events {
+				blocked = append(blocked, e.GetSubject())
+			}
+			equal(t, "blocked ids", strings.Join(blocked, " "), tt.want)
+		})
+	}
+}
+
+func TestSecondAddressIsListedAsUsed(t *testing.T) {
+	o := Options{Format: Auto, Permission: "newsletter/email", Column: "email"}
+	path := writeList(t, "list.csv", "email,work_email,status\na@x.org,b@x.org,unsubscribed\n")
+	equal(t, "unused columns", openList(t, o, path).Schemas()[0].Unused, nil)
+}

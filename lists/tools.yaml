@@ -70,9 +70,9 @@
 - name: listmonk
   headers: [uuid email attributes status]
   address: email
+  # The unsubscribe link leaves updated_at unchanged, so that column doesn't date an opt-out.
   others: attributes
   utc: true
-  changes_with_status: true
 - name: phpList
   headers: [isthissubscriberconfirmed, isthissubscriberblacklisted]
   columns: {entered: entry, isthissubscriberblacklisted: opt-out, isthissubscriberconfirmed: double
