@@ -40,6 +40,8 @@ type recordedList struct {
 	ignored *importer.IgnoredOptOuts // undated opt-outs that had no effect, or nil
 	// retracted has the ids of the first rows whose opt-outs equal a retracted event.
 	retracted []string
+	// missedPhones counts the rows whose opt-out isn't recorded for an unreadable phone number.
+	missedPhones int
 
 	undone client.UndoneImport // undo only: the result
 	later  []importer.LaterRow // undo only: rows with later events, which still apply
@@ -93,6 +95,9 @@ func (c *Console) importList(ctx context.Context, check *listCheck, u *upload, i
 		if len(row.StillRetracted) > 0 && len(into.retracted) < maxLater {
 			first := row.Events[row.StillRetracted[0].GetEvent()]
 			into.retracted = append(into.retracted, first.GetSubject())
+		}
+		if row.MissedPhone != nil {
+			into.missedPhones++
 		}
 		if row.Reason() == "" {
 			into.add(&row.Row)
@@ -189,6 +194,13 @@ type outcomeData struct {
 
 	Retracted     []string // the ids of the first RetractedRows
 	RetractedRows int
+	MissedPhones  int // see recordedList.missedPhones
+	LostOptOuts   int // see importer.Counts.LostOptOuts
+}
+
+// MissesOptOuts reports whether an opt-out in the list isn't recorded, or has no effect.
+func (d outcomeData) MissesOptOuts() bool {
+	return d.Ignored != nil || d.RetractedRows+d.MissedPhones+d.LostOptOuts > 0
 }
 
 func showRecordedList(r *request, c listCheck, _ *listCheck) error {
@@ -210,6 +222,8 @@ func showRecordedList(r *request, c listCheck, _ *listCheck) error {
 		Ignored:       recorded.ignored,
 		Retracted:     recorded.retracted,
 		RetractedRows: recorded.summary.StillRetracted,
+		MissedPhones:  recorded.missedPhones,
+		LostOptOuts:   recorded.summary.LostOptOuts,
 	}
 	if c.result != nil {
 		data.List = c.path

@@ -44,14 +44,14 @@ A FILE may be CSV, JSON Lines or a workbook, or a directory of them. Gzip is det
 Opt-outs in the list apply in addition to the recorded events. With --format auto, consents in the
 list also apply, so you can audit a list before importing it.
 
-Use --out to write a copy of the list with the added columns decision, reason, basis, obligations,
+Use --out to write a CSV copy of the list with the added columns decision, reason, basis, obligations,
 failed_conditions, remedy and advice. Contact only the rows whose decision is ALLOW, or use --only
 allow to write just those rows. If the permission is for messages or calls, --only allow writes
 each person once; otherwise it writes every allowed row. Rows from JSON stay JSON Lines with --only
 allow if the name of --out ends in .jsonl, .ndjson or .json.
 
-Cells that a spreadsheet would evaluate as formulas are escaped with an apostrophe, except that
---only allow never changes an id.
+Cells that a spreadsheet would evaluate as formulas are escaped with an apostrophe. An id is escaped
+only if it could call a function.
 
 If people have several ids, pass the alias columns with --also-column. An opt-out under any of a
 person's ids applies. A cell may list several aliases, as in "a,b", {a,b} or a JSON array.`,
@@ -98,6 +98,10 @@ func (f *auditFlags) setOptions() error {
 	if f.only != "" && f.out == "" {
 		return cli.UsageErrorf("--only requires an output file: add --out FILE.csv")
 	}
+	if slices.Contains(workbookExtensions, f.outExtension()) {
+		return cli.UsageErrorf("--out %s names a workbook, but audit writes CSV: choose a name "+
+			"that ends in .csv", cli.Quoted(f.out))
+	}
 
 	options := &f.options
 	if f.format == "" {
@@ -124,6 +128,11 @@ func (f *auditFlags) setOptions() error {
 
 	return f.resolve()
 }
+
+// workbookExtensions are the extensions under which a spreadsheet program expects a workbook.
+var workbookExtensions = []string{".xlsx", ".xlsm", ".xlsb", ".xls", ".ods"}
+
+func (f *auditFlags) outExtension() string { return strings.ToLower(filepath.Ext(f.out)) }
 
 // givenConsentFlag returns the name of the first consent-related flag that is set, or "".
 func givenConsentFlag(options *lists.Options) string {
@@ -239,9 +248,8 @@ func runAudit(
 
 // newWriter returns the writer for --out, or nil if the flag isn't set.
 func (f *auditFlags) newWriter(to io.Writer, list *lists.Reader) (*listaudit.Writer, error) {
-	extension := strings.ToLower(filepath.Ext(f.out))
 	switch {
-	case f.only != "" && slices.Contains([]string{".jsonl", ".ndjson", ".json"}, extension):
+	case f.only != "" && slices.Contains([]string{".jsonl", ".ndjson", ".json"}, f.outExtension()):
 		return listaudit.NewAllowedWriter(textfile.JSONLinesFile{Writer: to}, list)
 	case f.only != "":
 		return listaudit.NewAllowedWriter(to, list)

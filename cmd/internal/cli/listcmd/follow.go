@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/internal/backoffice/importer"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
@@ -48,7 +49,7 @@ import (
 // source is read again from its checkpoint.
 type follower struct {
 	cli     *cli.Context
-	strict  bool
+	flags   *importFlags
 	server  *cli.Connection // nil until connected
 	cluster string          // the pinned cluster id; empty until a server reports it
 	number  uint64          // the import number
@@ -65,7 +66,7 @@ type follower struct {
 	uncovered         map[string]bool // undefined names that were already reported
 	failsStrict       bool            // --strict is set, and a name isn't in the policy
 
-	lostOptOuts int    // opt-outs recorded under a mangled id
+	lostOptOuts int    // acknowledged opt-outs that may have no effect
 	firstLost   string // input location of the first such opt-out
 }
 
@@ -94,7 +95,7 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 		NoticeVersion: f.options.NoticeVersion,
 	}, lines)
 
-	stream := &follower{cli: c, strict: f.strict, uncovered: map[string]bool{}}
+	stream := &follower{cli: c, flags: f, uncovered: map[string]bool{}}
 	defer func() {
 		if stream.server != nil {
 			stream.server.Close()
@@ -115,8 +116,8 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 	case stream.recorded == 0 && stream.leftOut > 0:
 		return errors.New("all events were rejected")
 	case stream.lostOptOuts > 0:
-		return fmt.Errorf("%s may have no effect, starting at %s: correct the ids, and resend "+
-			"the events", wording.CountOf(stream.lostOptOuts, "opt-out"), stream.firstLost)
+		return fmt.Errorf("%s may have no effect, starting at %s: correct the reported "+
+			"events, and resend them", wording.CountOf(stream.lostOptOuts, "opt-out"), stream.firstLost)
 	case stream.failsStrict:
 		return cli.SilentExit(cli.ExitUncovered)
 	}
@@ -125,7 +126,7 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 
 // flagConflictingWithFollow returns a set flag that conflicts with --follow, or "".
 func flagConflictingWithFollow(cmd *cobra.Command, f *importFlags) string {
-	usable := []string{"follow", "strict", "notice-version"}
+	usable := []string{"follow", "strict", "notice-version", "old-opt-outs"}
 	if f.format == string(lists.NDJSON) {
 		usable = append(usable, "format")
 	}
@@ -426,6 +427,7 @@ func (f *follower) write(
 		for i, result := range results {
 			f.settle(unanswered[i], result)
 		}
+		f.reportReplays(ctx, unanswered, results)
 		f.noteUncovered(reply.GetUncovered(), unanswered[:len(results)])
 		unanswered = unanswered[len(results):]
 	}
@@ -496,7 +498,7 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 
 		events := []*consentv1.Event{line.event}
 		for _, text := range f.cli.RetractionWarnings(events, result.GetStillRetracted()) {
-			f.cli.Messagef("consentd: %s: %s", line.name(), text)
+			f.reportLost(line.name(), text, 1)
 		}
 		return
 	}
@@ -542,6 +544,42 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 	}
 }
 
+// reportReplays reports the opt-outs that are marked as undated, had no effect, and may leave a
+// person allowed. The results belong to the first lines of sent.
+func (f *follower) reportReplays(
+	ctx context.Context, sent []*streamLine, results []*consentv1.ImportRowResult,
+) {
+	if f.flags.oldOptOuts {
+		return
+	}
+
+	var replays importer.Replays
+	for i, result := range results {
+		row := lists.Row{Line: i, Number: sent[i].number, Events: []*consentv1.Event{sent[i].event}}
+		replays.Add(&importer.Row{Row: row, Effects: result.GetEffects()})
+	}
+
+	// The result counts the lines that couldn't be checked, and their remedy is the same.
+	found, _ := replays.Check(cli.ExtraCall(ctx), f.server.Client, f.cli.NamedTenant())
+	if found != nil {
+		f.reportLost(sent[found.Line].name(), "the undated opt-out repeats an earlier one, so it "+
+			"has no effect: resend it without \"undated\" if it is new, or add --old-opt-outs",
+			found.Allowed+found.Unchecked)
+	}
+}
+
+// reportLost reports opt-outs that may have no effect, by the first of their lines. The stream
+// continues, because a retry wouldn't help, and other opt-outs may follow.
+func (f *follower) reportLost(first, cause string, count int) {
+	f.lostOptOuts += count
+	f.firstLost = cmp.Or(f.firstLost, first)
+
+	if count > 1 {
+		first += " and " + wording.CountOf(count-1, "later line")
+	}
+	f.cli.Messagef("consentd: %s: %s", first, cause)
+}
+
 // noteUncovered handles permission, purpose and channel names that no policy defines. A blocking
 // event with such a name has no effect, so its input line isn't acknowledged. For other events,
 // each name is reported once.
@@ -559,7 +597,7 @@ func (f *follower) noteUncovered(names []*consentv1.UncoveredName, sent []*strea
 				}
 			case !f.uncovered[key]:
 				f.uncovered[key] = true
-				f.failsStrict = f.failsStrict || f.strict
+				f.failsStrict = f.failsStrict || f.flags.strict
 				f.cli.Messagef("consentd: %s: %s. Then resend the event",
 					line.name(), uncoveredAdvice(name, isDenial))
 			}
@@ -594,23 +632,17 @@ func (f *follower) printPositions() error {
 	return err
 }
 
-// countRecorded counts the event of a completed input line, and warns if it is an opt-out with a
-// mangled id. The stream continues, because a retry wouldn't repair the id, and other opt-outs may
-// follow.
+// countRecorded counts the event of a completed input line, and reports an opt-out with a mangled
+// id.
 func (f *follower) countRecorded(line *streamLine) {
 	if line.event == nil {
 		return
 	}
 	f.recorded++
 
-	err := lists.CheckOptOut(line.event)
-	if err == nil {
-		return
+	if err := lists.CheckOptOut(line.event); err != nil {
+		f.reportLost(line.name(), fmt.Sprintf("%v (%s)", err, rowReason(err)), 1)
 	}
-
-	f.cli.Messagef("consentd: %s: %v (%s)", line.name(), err, rowReason(err))
-	f.lostOptOuts++
-	f.firstLost = cmp.Or(f.firstLost, line.name())
 }
 
 // resumeText describes where to resume the stream.

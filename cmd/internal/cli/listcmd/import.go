@@ -28,6 +28,8 @@ type importFlags struct {
 	undo    string
 	follow  bool
 	typed   commandLine
+
+	oldOptOuts bool
 }
 
 // NewImportCommand returns the import command.
@@ -53,20 +55,21 @@ import records nothing, and prints an explicit command for the table.
 
 Unusable rows are reported with their line number and reason, and the import continues. Imports
 are idempotent unless an opt-out is dated in the future, so you can rerun an interrupted import.
-The exit code is 1 if an opt-out may have been lost, if rows are waiting for your answers, or if
-no row was usable.
+The exit code is 1 if an opt-out may have been lost or has no effect, if rows are waiting for your
+answers, or if no row was usable. Everything else is recorded first.
 
-An undated opt-out that repeats an earlier import is ignored. If the person has consented since,
-import warns, but the exit code stays 0. If the list has only those who opted out since the last
-import, add --new-opt-outs and --at. Never do so for a full export, whose old opt-outs would cancel
-newer consents.
+An undated opt-out that repeats an earlier import has no effect. If the person has consented since,
+import fails, because it can't tell whether they have opted out again. Add --old-opt-outs for a full
+export, which repeats earlier opt-outs. Add --new-opt-outs and --at for a list of only those who
+opted out since the last import.
 
 With --follow, import reads events from standard input, one JSON object per line, and prints each
 line's position once it is stored. On SIGTERM, it records the lines that it has already read.
 While the server has no policy or accepts only blocking events, consents are held back, but they
 don't delay opt-outs. An opt-out without a time takes effect when it arrives. An opt-out with a name
 that no policy defines is recorded, and then stops the command with exit code 4. The input line
-{"error":"text"} also stops it.
+{"error":"text"} also stops it. Any other opt-out without effect is reported, and the command exits
+with 1 when the stream ends.
 
 With --format csv, import reads only the columns given in --map, plus any opt-outs in other
 columns. You can map these fields:
@@ -109,6 +112,9 @@ columns. You can map these fields:
 	flags.StringVar(&f.options.Encoding, "encoding", "",
 		"input encoding: utf-8, windows-1252 or utf-16 (default: auto-detect)")
 
+	flags.BoolVar(&f.oldOptOuts, "old-opt-outs", false,
+		"declare that the list is a full export, whose undated opt-outs repeat earlier ones, so "+
+			"that consents given since then remain")
 	flags.BoolVar(&f.dryRun, "dry-run", false,
 		"show which answers the import or --undo would change, without writing")
 	flags.BoolVar(&f.strict, "strict", false,
@@ -133,6 +139,10 @@ func (f *importFlags) setOptions(stdin io.Reader) error {
 	err := f.resolve()
 	if err != nil {
 		return err
+	}
+	if f.oldOptOuts && f.options.NewOptOuts {
+		return cli.UsageErrorf("--old-opt-outs can't be combined with --new-opt-outs: choose the " +
+			"first for a full export, and the second for only the latest opt-outs")
 	}
 
 	options := &f.options

@@ -46,8 +46,9 @@ type ImportOutput struct {
 	// WithoutSaleDay is the number of rows with an undated sale.
 	WithoutSaleDay int `json:"without_sale_day,omitempty"`
 
-	isRestored bool   // a backup was restored during the import
-	firstLost  string // file:line of the first lost opt-out
+	isRestored       bool   // a backup was restored during the import
+	firstLost        string // file:line of the first lost opt-out
+	firstMissedPhone string // file:line of missedPhone
 }
 
 // lostOptOuts returns an error if any opt-out may not have been recorded.
@@ -58,6 +59,36 @@ func (out *ImportOutput) lostOptOuts() error {
 	return fmt.Errorf("%s may have an opt-out that isn't recorded (first at %s): correct the "+
 		"reported rows, and import the list again",
 		wording.CountOf(out.LostOptOuts, "row"), out.firstLost)
+}
+
+// ignoredOptOuts returns an error for each cause that left an opt-out without effect.
+func (i *importRun) ignoredOptOuts() error {
+	out := &i.out
+	var causes []error
+	if out.MissedPhones > 0 && !i.flags.options.IgnoreBought {
+		causes = append(causes, fmt.Errorf("opt-out not recorded for the phone number in %s "+
+			"(first at %s): %w", wording.CountOf(out.MissedPhones, "row"), out.firstMissedPhone,
+			withMissingFlag(out.missedPhone)))
+	}
+	if out.StillRetracted > 0 {
+		causes = append(causes, fmt.Errorf("the opt-out in %s stays retracted: run the command "+
+			"shown for each real opt-out, and remove the other rows",
+			wording.CountOf(out.StillRetracted, "row")))
+	}
+	if found := out.IgnoredOptOuts; found != nil {
+		causes = append(causes, fmt.Errorf("the undated opt-out in %s has no effect, and may be "+
+			"new: add its time, or add --old-opt-outs if the list is a full export",
+			wording.CountOf(found.Allowed+found.Unchecked, "row")))
+	}
+
+	// In a zone west of UTC, these opt-outs may be later than the consents that supersede them.
+	mayBeMisdated := i.flags.options.NewOptOuts && i.flags.times.LacksZone(i.flags.at)
+	if mayBeMisdated && out.Superseded > 0 {
+		causes = append(causes, fmt.Errorf("newer events supersede %s, but --at has no time zone, "+
+			"and was read as UTC: add --timezone, and import the list again",
+			wording.CountOf(out.Superseded, "row")))
+	}
+	return errors.Join(causes...)
 }
 
 // rejectOutput describes a rejected row.
@@ -178,15 +209,16 @@ func (i *importRun) exitError() error {
 	// blocking event uses it, or with --strict.
 	failsImport := func(name importer.UncoveredName) bool { return name.IsDenied || i.flags.strict }
 
+	ignored := i.ignoredOptOuts()
 	switch {
 	case out.isRestored:
-		return errors.Join(errRestored, out.lostOptOuts(), out.Questions.err())
+		return errors.Join(errRestored, out.lostOptOuts(), ignored, out.Questions.err())
 	case len(out.Questions) > 0:
-		return errors.Join(out.lostOptOuts(), out.Questions.err())
+		return errors.Join(out.lostOptOuts(), ignored, out.Questions.err())
 	case out.Rows > 0 && out.Rejected == out.Rows:
 		return errors.New("all rows were rejected")
-	case out.LostOptOuts > 0:
-		return out.lostOptOuts()
+	case out.LostOptOuts > 0, ignored != nil:
+		return errors.Join(out.lostOptOuts(), ignored)
 	case slices.ContainsFunc(out.Uncovered, failsImport):
 		return cli.SilentExit(cli.ExitUncovered)
 	}
@@ -271,8 +303,8 @@ func (i *importRun) countUnversioned(ctx context.Context, server *client.Client)
 	return count
 }
 
-// warnIgnoredOptOuts warns about the undated opt-outs that had no effect, and leave a person
-// allowed. A failed check doesn't fail the import.
+// warnIgnoredOptOuts warns about the undated opt-outs that had no effect, and may leave a person
+// allowed.
 func (i *importRun) warnIgnoredOptOuts(ctx context.Context, server *client.Client) {
 	i.progress.Wait("checking the repeated opt-outs")
 	found, err := i.replays.Check(cli.ExtraCall(ctx), server, i.cli.NamedTenant())
@@ -458,10 +490,6 @@ func (i *importRun) printShortfalls(w io.Writer) {
 			"revert that import with --undo")
 	}
 
-	if out.MissedPhones > 0 {
-		fmt.Fprintf(w, "warning: opt-out not recorded for the phone number in %s: %v\n",
-			wording.CountOf(out.MissedPhones, "row"), withMissingFlag(out.missedPhone))
-	}
 	if out.Undated > 0 {
 		out.printUndated(w)
 	}
@@ -532,7 +560,10 @@ func (i *importRun) add(summary *importer.Summary, row *importer.Row) {
 	}
 	if row.MissedPhone != nil {
 		i.out.MissedPhones++
-		i.out.missedPhone = cmp.Or(i.out.missedPhone, row.MissedPhone)
+	}
+	if row.MissedPhone != nil && i.out.missedPhone == nil {
+		i.out.missedPhone = row.MissedPhone
+		i.out.firstMissedPhone = fmt.Sprintf("%s:%d", row.File, row.Line)
 	}
 	if row.LostOptOut && i.out.firstLost == "" {
 		i.out.firstLost = fmt.Sprintf("%s:%d", row.File, row.Line)
@@ -576,7 +607,9 @@ func (i *importRun) addRejected(summary *importer.Summary, row *importer.Row) {
 // row if part of it was skipped.
 func (i *importRun) addUsable(summary *importer.Summary, row *importer.Row) {
 	i.proofGaps.add(row.Events)
-	i.replays.Add(row)
+	if !i.flags.oldOptOuts {
+		i.replays.Add(row)
+	}
 	for _, text := range i.cli.RetractionWarnings(row.Events, row.StillRetracted) {
 		i.progress.Messagef("%s:%d: %s", row.File, row.Line, text)
 	}
