@@ -207,20 +207,16 @@ var errWatched = errors.New("the file is the output of 'consentd watch', which c
 	"decisions, not events: omit it")
 
 // inspectEvents detects the layout of a JSON event file, such as an array or JSON Lines. It rejects
-// a truncated document up front, unless the input is a stream.
+// a truncated document up front.
 func (f *file) inspectEvents(lines *textfile.Lines, start []byte) error {
 	if textfile.AreDocuments(start, documentSubject, documentEvents) {
 		f.json = jsonDocuments
-		if f.stream != nil { // the buffered prefix may end before the first event
-			return nil
-		}
 		return f.checkDocument()
 	}
-	isEmpty, isArray := len(start) == 0, bytes.HasPrefix(bytes.TrimSpace(start), []byte("["))
+	isArray := bytes.HasPrefix(bytes.TrimSpace(start), []byte("["))
 	first, err := firstNonBlankLine(lines) // may overwrite the bytes in start
 	text := strings.TrimSpace(first.Text)
 	switch {
-	case errors.Is(err, io.EOF) && f.stream != nil && !isEmpty: // only the buffered prefix is blank
 	case errors.Is(err, io.EOF):
 		return errEmpty
 	case err != nil:
@@ -237,13 +233,12 @@ func (f *file) inspectEvents(lines *textfile.Lines, start []byte) error {
 	return nil
 }
 
-// checkDocument verifies that the whole file can be read and isn't empty. For a stream, it reads
-// only the first event.
+// checkDocument verifies that the whole file can be read and isn't empty.
 func (f *file) checkDocument() error {
 	empty := errEmpty
 	err := f.eachRow(func(Row) bool {
 		empty = nil
-		return f.stream == nil
+		return true
 	})
 	return cmp.Or(err, empty)
 }
@@ -309,9 +304,6 @@ func (f *file) inspectObjects() error {
 				"needed ones, such as with jq -c '{user_id}'", maxObjectKeys)
 		default:
 			return errNotEvents
-		}
-		if f.stream != nil {
-			return nil // the buffered prefix may end inside an object
 		}
 		return err
 	})
@@ -496,9 +488,8 @@ func scalarText(value json.Token) string {
 // key with a different value, because dropping either value could lose an opt-out.
 func (r *objectReader) set(row *textfile.Record, name, text string) error {
 	at, known := r.columns[name]
-	if !known && r.known > 0 { // the key wasn't in the stream's inspected prefix
-		return fmt.Errorf("new key %q after the columns were detected: pass the list as a file "+
-			"instead of standard input", name)
+	if !known && r.known > 0 {
+		return errChanged
 	}
 	if !known {
 		at = len(r.header)

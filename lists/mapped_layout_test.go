@@ -140,7 +140,7 @@ func TestNDJSON(t *testing.T) {
 {"subject": "f@example.org"
 {"subject": "g", "kind": "EVENT_KIND_CONFIRMED", "occurred_at": "2090-01-02T03:04:05Z"}
 {"subject": "h", "kind": "EVENT_KIND_WITHDRAWN", "occurred_at": "0001-01-02T03:04:05Z"}
-` + "{\"subject\": \"\xff\"}" + `
+
 {"subject": "i", "kind": "EVENT_KIND_GRANTED"}
 {"subject": "j", "kind": "EVENT_KIND_GRANTED", "occurred_at": "0001-01-02T03:04:05Z"}`
 	tests := []struct {
@@ -156,7 +156,6 @@ func TestNDJSON(t *testing.T) {
 		{8, "! invalid consent.v1.Event JSON"},
 		{9, "! 2090-01-02 03:04:05 UTC is in the future: import the row again after that time"},
 		{10, "withdrawn 0001-01-02T03:04:05 all"},
-		{11, "! " + errEncoding.Error()},
 		{12, "! " + errNoTime.Error()},
 		{13, "! the event's time is outside the years 1970 to 2248"},
 		{14, "! " + textfile.ErrRowTooLong.Error()},

@@ -38,6 +38,7 @@ var shopLists = []struct {
 		Options{Format: Auto, Permission: "newsletter/email", NoticeVersion: 3, Now: shopNow}},
 	{"kunden.csv",
 		Options{Format: CSV, Permission: "newsletter/email", Now: shopNow, Zone: time.UTC,
+			Encoding: "windows-1252",
 			Columns: map[string]string{
 				"subject": "E-Mail", "facts_at": "Kunde seit", "customer": "Kunde",
 				"address_from_sale": "Adresse beim Kauf erhalten",

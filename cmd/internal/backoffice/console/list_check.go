@@ -285,8 +285,7 @@ func checkPurposes(list *lists.Reader) error {
 	}
 
 	// Ignore other read errors here. They recur when the rows are checked.
-	_, err = list.Rewind()
-	return err
+	return list.Reset()
 }
 
 func (u *upload) isAnswered(choice lists.Choice) bool { return u.given[answerField(choice)] != "" }

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -39,8 +40,12 @@ type listQuestions struct {
 	IsLike      bool   // the list can reuse the first list's answers
 	IsBought    bool   // all lists in the upload come from a third party
 	WrongColumn string // the chosen id column, if it contains no ids
+	WrongLine   int    // the first line that isn't in the list's encoding, or 0
 	IsOpen      bool   // at least one answer is missing
 }
+
+// asksEncoding is the key in listQuestions.Asks of the question about a file's encoding.
+const asksEncoding = "Encoding"
 
 // listChoice asks for the meaning of a cell value or a column.
 type listChoice struct {
@@ -220,8 +225,18 @@ func (c *listCheck) questionsAfterError(language int) []listQuestions {
 		return []listQuestions{q}
 	}
 
-	why, hasReason := errors.AsType[*lists.RowError](c.err)
 	unreadable, hasList := errors.AsType[*lists.FileError](c.err)
+	if hasList && textfile.ProblemOf(c.err) == textfile.WrongEncoding {
+		q := c.newQuestions(unreadable.List, language)
+		if undecoded, hasLine := errors.AsType[*textfile.EncodingError](c.err); hasLine {
+			q.WrongLine = undecoded.Line
+		}
+		q.Asks[asksEncoding] = true
+		q.IsOpen = true
+		return []listQuestions{q}
+	}
+
+	why, hasReason := errors.AsType[*lists.RowError](c.err)
 	if !hasReason || !hasList || why.Missing() == "" {
 		return nil
 	}
@@ -249,6 +264,7 @@ func (c *listCheck) questionsAfterResult(checked *checkedList, language int) lis
 		lists.OptionNoticeVersion: own.NoticeVersion != c.options.NoticeVersion,
 		lists.OptionMethod:        own.Method != c.options.Method,
 		lists.OptionConfirmed:     own.Confirmed,
+		asksEncoding:              own.Encoding != "",
 	} {
 		if isGiven || checked.missing[option] {
 			q.Asks[string(option)] = true
@@ -413,6 +429,7 @@ func (r *request) answerTo(c *listCheck, choice lists.Choice) string {
 func (r *request) setListOptions(o *lists.Options, form url.Values, end string) error {
 	for name, set := range map[string]func(string){
 		"column":     func(text string) { o.Column = text },
+		"encoding":   func(text string) { o.Encoding = text },
 		"country":    func(text string) { o.Country = strings.ToUpper(text) },
 		"source":     func(text string) { o.Source = text },
 		"proof":      func(text string) { o.Proof = text },

@@ -35,11 +35,10 @@ func personKey(subject string) string {
 	return cmp.Or(form, subject)
 }
 
-// readPeople reads the whole list to collect each person's aliases, then rewinds it.
+// readPeople reads the whole list to collect each person's aliases, then resets it.
 func readPeople(list *lists.Reader) (people, error) {
-	if canRewind, err := list.Rewind(); !canRewind {
-		return nil, cmp.Or(err, errors.New(
-			"alias columns aren't supported with standard input: pass the list as a file"))
+	if err := list.Reset(); err != nil {
+		return nil, err
 	}
 
 	all := people{}
@@ -58,8 +57,7 @@ func readPeople(list *lists.Reader) (people, error) {
 		slices.Sort(p.ids)
 		p.ids = slices.Compact(p.ids)
 	}
-	_, err := list.Rewind()
-	return all, err
+	return all, list.Reset()
 }
 
 func (all people) add(row *lists.Row) {

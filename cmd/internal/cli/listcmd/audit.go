@@ -67,8 +67,7 @@ person's ids applies. A cell may list several aliases, as in "a,b", {a,b} or a J
 			f.options.Stdin = c.Stdin
 
 			ctx := cmd.Context()
-			rereads := !f.options.SubjectsOnly || len(f.options.FurtherColumns) > 0
-			return withList(ctx, c, &f.listFlags, args, rereads,
+			return withList(ctx, c, &f.listFlags, args,
 				func(server *client.Client, list *lists.Reader) error {
 					return runAudit(ctx, c, &f, server, list, args)
 				})

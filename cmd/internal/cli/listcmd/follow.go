@@ -18,6 +18,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/apierrors"
+	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -86,11 +87,16 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 		return cli.UsageErrorf("--%s can't be combined with --follow", flag)
 	}
 
+	encoding, err := textfile.ParseEncoding(f.options.Encoding)
+	if err != nil {
+		return cli.UsageErrorf("%w", err)
+	}
+
 	// Detach the reader from signal cancellation. The follower stops it explicitly.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(cmd.Context()))
 	defer cancel()
 	lines := make(chan streamLine, maxStreamBatch)
-	go readStream(ctx, c.Stdin, lists.Options{
+	go readStream(ctx, textfile.DecodeStream(c.Stdin, encoding), lists.Options{
 		Format:        lists.NDJSON,
 		NoticeVersion: f.options.NoticeVersion,
 	}, lines)
@@ -101,7 +107,7 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 			stream.server.Close()
 		}
 	}()
-	err := stream.run(cmd.Context(), lines)
+	err = stream.run(cmd.Context(), lines)
 
 	undo := ""
 	if stream.number != 0 {
@@ -126,7 +132,7 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 
 // flagConflictingWithFollow returns a set flag that conflicts with --follow, or "".
 func flagConflictingWithFollow(cmd *cobra.Command, f *importFlags) string {
-	usable := []string{"follow", "strict", "notice-version", "old-opt-outs"}
+	usable := []string{"follow", "strict", "notice-version", "old-opt-outs", "encoding"}
 	if f.format == string(lists.NDJSON) {
 		usable = append(usable, "format")
 	}
@@ -236,9 +242,15 @@ func (f *follower) receive(ctx context.Context, lines <-chan streamLine) <-chan 
 	return lines
 }
 
-// add appends a line to the backlog. An invalid consent is reported and skipped.
+// add appends a line to the backlog. An invalid consent is reported and skipped, and so is a line
+// in another encoding.
 func (f *follower) add(line streamLine) {
-	if line.err != nil && onlyAllows(line.event) {
+	switch {
+	case errors.Is(line.err, errLineEncoding):
+		f.reportLost(line.name(), line.err.Error(), 1)
+		line.settled = true
+		f.leftOut++
+	case line.err != nil && onlyAllows(line.event):
 		f.leaveOut(&line, fmt.Sprintf("%v (%s)", line.err, rowReason(line.err)))
 	}
 	isPositionAlone := line.event == nil && line.err == nil

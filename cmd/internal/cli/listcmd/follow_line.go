@@ -11,8 +11,10 @@ import (
 	"io"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
+	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -96,9 +98,12 @@ func readStream(ctx context.Context, in io.Reader, o lists.Options, lines chan<-
 
 // parseStreamLine reads an event, or an object with a position and an event.
 func parseStreamLine(text []byte, o lists.Options) (line streamLine) {
-	text = bytes.TrimPrefix(text, []byte("\ufeff")) // strip a byte order mark
+	text = bytes.TrimPrefix(text, []byte(textfile.BOM)) // a stream may join several files
 	var ev []byte
 	line.position, ev, line.err = splitStreamLine(text)
+	if line.err == nil && !utf8.Valid(text) {
+		line.err = errLineEncoding
+	}
 	if line.err != nil || ev == nil {
 		return line
 	}
@@ -116,6 +121,11 @@ func parseStreamLine(text []byte, o lists.Options) (line streamLine) {
 	}
 	return line
 }
+
+// errLineEncoding is returned for a line with bytes that the stream's encoding lacks.
+var errLineEncoding = errors.New("the line isn't in the stream's encoding, so it wasn't " +
+	"recorded, even if it is an opt-out, because its id may be misread: send UTF-8, or name the " +
+	"encoding, such as --encoding windows-1252")
 
 // errSourceFailed is returned when the stream's producer reports an error.
 var errSourceFailed = errors.New("the event producer reported an error")

@@ -14,7 +14,6 @@ import (
 	"github.com/consentd/consentd/cmd/internal/backoffice/listaudit"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/undo"
-	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	"github.com/spf13/cobra"
 )
@@ -109,8 +108,6 @@ columns. You can map these fields:
 	f.add(flags)
 	flags.StringArrayVar(&f.columns, "map", nil,
 		"map a CSV column to a field, as `field=column`; repeatable")
-	flags.StringVar(&f.options.Encoding, "encoding", "",
-		"input encoding: utf-8, windows-1252 or utf-16 (default: auto-detect)")
 
 	flags.BoolVar(&f.oldOptOuts, "old-opt-outs", false,
 		"declare that the list is a full export, whose undated opt-outs repeat earlier ones, so "+
@@ -206,17 +203,7 @@ func importLists(ctx context.Context, c *cli.Context, f *importFlags, paths []st
 }
 
 func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []string) error {
-	asks := f.options.Format == lists.Auto
-
-	// Tables other than mailing lists are scanned in full before the first write, which requires
-	// rereadable input.
-	_, channel := event.SplitPermission(f.options.Permission)
-	kind, _ := event.ParseChannelKind(channel)
-	mayBeData := kind == event.KindNone || kind == event.KindWeb || kind == event.KindApp
-	isMapped := f.options.Format == lists.CSV && f.options.Permission != ""
-	rereads := asks || (isMapped && mayBeData)
-
-	return withList(ctx, c, &f.listFlags, paths, rereads,
+	return withList(ctx, c, &f.listFlags, paths,
 		func(server *client.Client, list *lists.Reader) error {
 			use := listaudit.ColumnUse{Server: server, IsLasting: true}
 			if err := f.confirmColumn(ctx, c, list, use); err != nil {
@@ -234,7 +221,7 @@ func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 				cli:             c,
 				flags:           f,
 				list:            list,
-				failOnQuestions: asks,
+				failOnQuestions: f.options.Format == lists.Auto,
 				progress:        c.NewProgress(),
 				out: ImportOutput{
 					Rejects: []rejectOutput{},
@@ -267,11 +254,6 @@ func undoImport(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 			return err
 		}
 
-		spool, err := f.spoolStdin(c, paths)
-		if err != nil {
-			return err
-		}
-		defer spool.Close() //nolint:errcheck // temporary data
 		if list, err = lists.Open(paths, f.options); err != nil {
 			return withMissingFlag(err)
 		}

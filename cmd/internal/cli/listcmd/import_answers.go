@@ -40,13 +40,12 @@ func (f *listFlags) loadAnswers(paths []string) (err error) {
 	return err
 }
 
-// withList opens a list and a server connection, and passes both to the callback, along with the
-// paths that were read. If rereads is set, standard input is first copied to a temporary file.
+// withList opens a list and a server connection, and passes both to the callback.
 //
 // On a terminal, it prompts for missing answers and saves them. Otherwise it writes the unanswered
 // prompts to the answers file, and skips the affected rows.
 func withList(
-	ctx context.Context, c *cli.Context, f *listFlags, paths []string, rereads bool,
+	ctx context.Context, c *cli.Context, f *listFlags, paths []string,
 	use func(server *client.Client, list *lists.Reader) error,
 ) error {
 	if err := f.options.Validate(); err != nil {
@@ -57,7 +56,8 @@ func withList(
 		return err
 	}
 
-	if rereads {
+	// Prompts open the list again, even if it was pasted into the terminal.
+	if cli.IsTerminal(c.Stdin) {
 		spool, err := f.spoolStdin(c, paths)
 		if err != nil {
 			return err
@@ -226,10 +226,9 @@ func warnIgnoredAllRows(c *cli.Context, list *lists.Reader) {
 }
 
 // preview calls visit for the first rows of a list, up to the given limit or until visit returns
-// false, and then rewinds the list. It reports whether it stopped for a reason other than the
-// limit. It reads nothing if the list can't be rewound.
+// false, and then resets the list. It reports whether it stopped for a reason other than the limit.
 func preview(list *lists.Reader, most int, visit func(lists.Row) bool) (ended bool, err error) {
-	if again, err := list.Rewind(); !again {
+	if err := list.Reset(); err != nil {
 		return false, err
 	}
 	for ; most > 0 && !ended; most-- {
@@ -239,8 +238,7 @@ func preview(list *lists.Reader, most int, visit func(lists.Row) bool) (ended bo
 		}
 		ended = err != nil || !visit(row)
 	}
-	_, err = list.Rewind()
-	return ended, err
+	return ended, list.Reset()
 }
 
 // saveAnswers writes the user's answers and the unanswered prompts to the answers file.

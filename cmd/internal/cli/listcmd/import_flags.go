@@ -33,6 +33,7 @@ func (f *listFlags) add(flags *pflag.FlagSet) {
 	flags.StringVar(&o.Permission, "permission", "",
 		"permission that the list applies to, such as newsletter/email")
 	tableflags.Add(flags, o)
+	tableflags.AddEncoding(flags, &o.Encoding)
 
 	flags.Uint32Var(&o.NoticeVersion, "notice-version", 0,
 		"notice version for rows that don't have one")

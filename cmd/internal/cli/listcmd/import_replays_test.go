@@ -1,6 +1,7 @@
 package listcmd
 
 import (
+	"crypto/rand"
 	"fmt"
 	"strings"
 	"testing"
@@ -31,7 +32,7 @@ func resubscribe(t *testing.T, addr, permission string, ids ...string) {
 	t.Helper()
 	for _, id := range ids {
 		clitest.Must(t, addr, "record", "grant", id, permission, "--method", "web_form",
-			"--source", "settings", "--proof", "forms/"+id)
+			"--source", "settings", "--proof", "forms/"+rand.Text())
 	}
 }
 
@@ -40,13 +41,17 @@ func importIgnored(t *testing.T, addr, list, flags string) (importer.IgnoredOptO
 	t.Helper()
 	args := []string{"import", clitest.WriteFile(t, "list", list), "-o", "json"}
 	got := clitest.Ask(t, addr, append(args, strings.Fields(flags)...)...)
-	if got.Code != cli.ExitDone {
-		t.Fatalf("import %s of %q = %+v, want success", flags, list, got)
-	}
-
 	out := clitest.Decode[struct {
 		Ignored importer.IgnoredOptOuts `json:"ignored_opt_outs"`
 	}](t, got.Stdout)
+
+	want := cli.ExitDone
+	if out.Ignored != (importer.IgnoredOptOuts{}) {
+		want = cli.ExitFailed
+	}
+	if got.Code != want {
+		t.Fatalf("import %s of %q = %+v, want exit code %d", flags, list, got, want)
+	}
 	return out.Ignored, got.Stderr
 }
 
@@ -100,6 +105,7 @@ func TestSecondOptOutIsReported(t *testing.T) {
 
 			resubscribe(t, addr, permission, "anna@example.com")
 			wantIgnored(t, addr, list, tt.flags+" --dry-run", 1, 3)
+			wantIgnored(t, addr, list, tt.flags+" --old-opt-outs", 0, 0)
 			stderr := wantIgnored(t, addr, list, tt.flags, 1, 3)
 			if !strings.Contains(stderr, tt.advised) {
 				t.Errorf("import printed %q, want the advice %s", stderr, tt.advised)

@@ -109,10 +109,9 @@ type importRun struct {
 	out             ImportOutput
 	proofGaps       proofGaps
 	replays         importer.Replays
-	unversioned     int  // consents without a notice version, where the policy may need one
-	withoutEvent    int  // usable rows with neither a consent nor an opt-out
-	ignored         int  // rows with lists.Row.Ignored
-	skippedIDCheck  bool // warnUnknownIDs couldn't run, and the user doesn't know yet
+	unversioned     int // consents without a notice version, where the policy may need one
+	withoutEvent    int // usable rows with neither a consent nor an opt-out
+	ignored         int // rows with lists.Row.Ignored
 }
 
 // errRestored is returned if a backup was restored during the import.
@@ -231,9 +230,7 @@ func (i *importRun) printBlockedSubscribers(ctx context.Context, server *client.
 	if o := &i.flags.options; !o.IsBought() || o.IgnoreBought {
 		return nil
 	}
-	if canRewind, err := i.list.Rewind(); !canRewind {
-		i.cli.Messagef("warning: skipped the list of existing subscribers that this import opts " +
-			"out, which needs a file as input")
+	if err := i.list.Reset(); err != nil {
 		return err
 	}
 
@@ -273,8 +270,7 @@ func (i *importRun) printBlockedSubscribers(ctx context.Context, server *client.
 		i.cli.Messagef("warning: failed to list all existing subscribers that this import opts "+
 			"out: %v", unknown)
 	}
-	_, err := i.list.Rewind()
-	return err
+	return i.list.Reset()
 }
 
 // losesPermission reports whether a write revokes a permission for an existing subject.
@@ -554,7 +550,6 @@ func (i *importRun) add(summary *importer.Summary, row *importer.Row) {
 	i.out.Counts = summary.Counts
 	i.progress.Show(uint64(summary.Rows), summary.Done, summary.Total)
 
-	i.warnSkippedIDCheck(row.Events)
 	if len(row.Ignored) > 0 {
 		i.ignored++
 	}

@@ -133,7 +133,7 @@ func showFiles(c *cli.Context, files []fileOutput, list *lists.Reader, counted b
 }
 
 // previewCounts formats the event counts for the list's first rows. It returns "" if those rows
-// contain no events, or if the list can't be rewound.
+// contain no events.
 func previewCounts(list *lists.Reader) (string, error) {
 	events := eventCounts{}
 	otherChannels := map[string]int{}

@@ -16,8 +16,7 @@ const maxSampledRows = 20_000
 // warnUnknownIDs warns if almost none of the first opted-out ids has a record, which suggests a
 // wrong id format. It must run before the import creates those records.
 func (i *importRun) warnUnknownIDs(ctx context.Context, server *client.Client) error {
-	if canRewind, err := i.list.Rewind(); !canRewind {
-		i.skippedIDCheck = true
+	if err := i.list.Reset(); err != nil {
 		return err
 	}
 
@@ -32,20 +31,7 @@ func (i *importRun) warnUnknownIDs(ctx context.Context, server *client.Client) e
 		}
 	}
 	i.cli.ReportUnknownIDs(ctx, server, &sample, cli.OptOutsHaveNoEffect)
-
-	_, err := i.list.Rewind()
-	return err
-}
-
-// warnSkippedIDCheck warns, at the first row that warnUnknownIDs would have sampled, that the input
-// couldn't be read in advance.
-func (i *importRun) warnSkippedIDCheck(events []*consentv1.Event) {
-	if !i.skippedIDCheck || !needsRecord(events) {
-		return
-	}
-	i.skippedIDCheck = false
-	i.progress.Clear()
-	i.cli.ReportSkippedIDCheck("the check needs a file as input", cli.OptOutsHaveNoEffect)
+	return i.list.Reset()
 }
 
 // needsRecord reports whether a row opts out an id that should already have a record. A row with a
