@@ -51,6 +51,7 @@ const (
 	ReasonSignalRefused              Reason = 48 // the request's consent string refuses it
 	ReasonSignalObjected             Reason = 49 // the request carries a GPC or GPP opt-out
 	ReasonSignalInvalid              Reason = 50 // the request's consent string is unusable
+	ReasonUnclassified               Reason = 51 // opted out of advertising, which this may be
 )
 
 var reasonNames = [...]string{
@@ -93,6 +94,7 @@ var reasonNames = [...]string{
 	"SIGNAL_REFUSED",
 	"SIGNAL_OBJECTED",
 	"SIGNAL_INVALID",
+	"UNCLASSIFIED",
 }
 
 // String returns the reason's proto enum name, without the prefix.

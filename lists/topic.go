@@ -67,7 +67,8 @@ func usesDataOnly(p *policy.Permission) bool {
 		return false
 	}
 
-	isOnline := p.TerminalEquipment || p.HonoursGPC || p.TCF != 0 || p.ProfiledAdsOnline
+	setsGPC := p.HonoursGPC && !p.GPCByDefault
+	isOnline := p.TerminalEquipment || setsGPC || p.TCF != 0 || p.ProfiledAdsOnline
 	if p.DirectMarketing {
 		// Direct marketing is assumed to send no messages only if it involves both online tracking
 		// and profiling, as online ads do. Either one alone could also describe marketing email.

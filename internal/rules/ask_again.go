@@ -87,14 +87,15 @@ func (eval *evaluation) forbidsAsking(reason consent.Reason) bool {
 		consent.ReasonObjectedMarketing:
 		// ask_again_after applies to these reasons. It doesn't override a suppression, or an
 		// opt-out of other advertising at the same address.
-		mayAdvertise := isAdvertising(eval.permission) || eval.permission.MayBeMarketing
+		p := eval.permission
+		mayAdvertise := isAdvertising(p) || p.MayBeMarketing || p.Unclassified
 		isSuppressed := mayAdvertise && eval.facts.at(factSuppressed) != 0
 		return isSuppressed || eval.refusesOtherMarketing()
 	default:
 		// Apply the same checks as isOptedOut, so that the result agrees with the remedy that
 		// Explain suggests. firstMatch is called for its side effect of setting blockedBy.
 		eval.firstMatch(consent.BasisNone)
-		return eval.hasWiderOptOut()
+		return eval.hasWiderOptOut() || eval.isUnclassifiedOptOut(consent.BasisConsent)
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 //
 // If no basis allows, Decide reports the reason of the first basis. The exception is a reason that
 // suggests asking for consent while a later basis is denied only by an opt-out. Decide then reports
-// the opt-out.
+// the opt-out. UNCLASSIFIED takes precedence too, because the use would be allowed without it.
 func Decide(p *policy.Permission, r Record, q Question, now consent.Time) consent.Decision {
 	return DecideWithin(p, r, q, Instant(now))
 }
@@ -92,7 +92,11 @@ func (eval *evaluation) decideByRecord() (ruleID, consent.Basis) {
 
 		id := eval.evaluateBasis(basis)
 		if eval.allows(id) {
-			return id, basis
+			if !eval.isUnclassifiedOptOut(basis) {
+				return id, basis
+			}
+			denial, deniedBasis = ruleUnclassified, basis
+			continue
 		}
 
 		// Most denials aren't opt-outs, so check that before calling hidesOptOut.
@@ -262,13 +266,28 @@ func (eval *evaluation) rulesOutOtherBases(id ruleID, basis consent.Basis) bool 
 	return eval.rulesOutOtherBases(next, basis)
 }
 
-// marketingRule applies marketing opt-outs to a permission that leaves direct_marketing unset. It
-// returns ruleSuppressed or ruleObjectedMarketing if that opt-out denies the basis, and ruleNone
-// otherwise. Bases that can't allow marketing are unaffected, so order emails based on a contract
-// are still allowed.
+// marketingRule returns marketingOptOut for messages that leave direct_marketing unset, and
+// ruleNone for other permissions.
 func (eval *evaluation) marketingRule(basis consent.Basis) ruleID {
-	if !eval.permission.MayBeMarketing || eval.traits&withDenial == 0 ||
-		!policy.CarriesMarketing(basis) {
+	if !eval.permission.MayBeMarketing {
+		return ruleNone
+	}
+	return eval.marketingOptOut(basis)
+}
+
+// isUnclassifiedOptOut reports whether an opt-out of advertising denies a basis only because the
+// policy doesn't classify the purpose. The purpose may well be a fraud check, so this denial has
+// its own reason, and no opt-out time: other systems must not delete data for it.
+func (eval *evaluation) isUnclassifiedOptOut(basis consent.Basis) bool {
+	return eval.permission.Unclassified && eval.byRecord.has(ruleUnclassified) &&
+		eval.marketingOptOut(basis) != ruleNone
+}
+
+// marketingOptOut returns ruleSuppressed or ruleObjectedMarketing if that opt-out would deny the
+// basis for advertising, and ruleNone otherwise. Bases that can't allow marketing are unaffected,
+// so order emails based on a contract are still allowed.
+func (eval *evaluation) marketingOptOut(basis consent.Basis) ruleID {
+	if eval.traits&withDenial == 0 || !policy.CarriesMarketing(basis) {
 		return ruleNone
 	}
 

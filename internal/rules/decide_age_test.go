@@ -50,3 +50,32 @@ func TestOfAgeWhereThePersonLives(t *testing.T) {
 		}
 	}
 }
+
+// TestAgeOfConsentWithTooManyCountries checks that a child's consent stays invalid once the record
+// has lost its country.
+func TestAgeOfConsentWithTooManyCountries(t *testing.T) {
+	f := newFixture(t, `
+age_of_consent: {default: 13, by_country: {DE: 16}}
+purposes: {statistics: {bases: [consent], direct_marketing: false}}`)
+	p := f.permission(t, "statistics")
+	childIn := func(country string) []event.Event {
+		child := born(uint16(onDay(1).Std().Year()-15), 1, 1)
+		child.Country = &country
+		return []event.Event{attributesOn(1, child), grantOn(2, p.Name)}
+	}
+
+	history := childIn("DE")
+	for i := range 2 * maxResidences {
+		country := string([]byte{'M' + byte(i/26), 'A' + byte(i%26)})
+		history = append(history, attributesOn(3+i, event.Attributes{Country: &country}))
+
+		got := Decide(p, FoldHistory(history, f.c), Question{}, onDay(200))
+		if got.Reason != consent.ReasonMinorNoGuardian {
+			t.Fatalf("Decide() after %d moves = %v, want MINOR_NO_GUARDIAN", i+1, got.Reason)
+		}
+	}
+
+	if got := Decide(p, FoldHistory(childIn("ZZ"), f.c), Question{}, onDay(9)); !got.Allowed {
+		t.Errorf("Decide() for the recorded country ZZ = %v, want ALLOW", got.Reason)
+	}
+}

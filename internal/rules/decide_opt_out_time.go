@@ -11,7 +11,7 @@ import (
 //
 // A later consent never clears the time. Revoking an objection, a suppression or a guardian's
 // refusal does, and so do overriding grounds. Expiries, invalidations, restrictions and bounces
-// aren't opt-outs.
+// aren't opt-outs, and a denial as UNCLASSIFIED has no time.
 func (d *BatchDecider) OptedOutAt(r Record, now Interval) consent.Time {
 	// Most people never opt out. A guardian's refusal is stored apart from the other opt-outs.
 	if hasNoDenials(r.facts()) && r.subjectTime(guardianRefused) == 0 {
@@ -68,13 +68,13 @@ func (eval *evaluation) optOutOfBases() (at consent.Time) {
 
 // currentOfSeveralBases returns the basis that allows a permission with several bases, or
 // BasisNone. It skips the rules common to all bases, so that a restriction or a bounce doesn't
-// change the result.
+// change the result. It also skips ruleUnclassified, which must not lead to a deletion.
 func (eval *evaluation) currentOfSeveralBases() consent.Basis {
 	if len(eval.permission.Bases) < 2 {
 		return consent.BasisNone
 	}
 
-	eval.byRecord &^= ruleSet(eval.byPolicy[consent.BasisNone])
+	eval.byRecord &^= ruleSet(eval.byPolicy[consent.BasisNone]) | 1<<ruleUnclassified
 	if deciding, basis := eval.decideByRecord(); eval.allows(deciding) {
 		return basis
 	}

@@ -33,6 +33,7 @@ func TestOptOutTimeAgreesWithDecide(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		s := drawScenario(t)
 		s.q.Signal = Signal{}
+		s.p.Unclassified = false // see TestUnclassifiedOnlyReplacesAllow
 		before, at := s.decide(), s.optedOutAt()
 		if at == 0 && slices.Contains(optOutReasons, before.Reason) {
 			t.Fatalf("OptedOutAt() = none, want a time for the decision %v", before)

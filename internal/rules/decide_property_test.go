@@ -530,7 +530,7 @@ func decisionOf(e Explanation) (allowed bool, reason consent.Reason, basis conse
 		case !step.Matched:
 		case step.Allows:
 			return true, step.Reason, step.Basis
-		case reason == 0 || namesOptOut:
+		case reason == 0 || namesOptOut || step.Reason == consent.ReasonUnclassified:
 			reason, basis = step.Reason, step.Basis
 		}
 	}

@@ -128,7 +128,7 @@ const stringMonths = 13
 // months after the day on which it starts.
 func stringDate(p *policy.Permission, givenAt, validFrom, expiresAt consent.Time) consent.Time {
 	// TC strings apply only to permissions that set the tcf key.
-	if p.TCF == 0 {
+	if p.TCF == 0 || expiresAt%stringPrecision != 0 {
 		return 0
 	}
 	return stringDateOf(givenAt, validFrom, expiresAt)
@@ -140,7 +140,7 @@ const stringPrecision consent.Time = 100
 // ResemblesString reports whether Decide would mistake e for the consent of a TC string to p. The
 // server then ends e a millisecond earlier. e must have a time.
 func ResemblesString(e *event.Event, p *policy.Permission) bool {
-	return !isFromString(e) && e.Terms.ExpiresAt%stringPrecision == 0 &&
+	return !isFromString(e) &&
 		stringDate(p, e.OccurredAt, e.Terms.ValidFrom, e.Terms.ExpiresAt) != 0
 }
 

@@ -2,6 +2,7 @@ package rules
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/consentd/consentd/consent"
@@ -102,5 +103,36 @@ func TestOptOutOfOldNameEndsConsent(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestHeirs(t *testing.T) {
+	var pol *policy.Policy
+	var names *event.Names
+	for i, channels := range []string{"email: , post: ", "email: , mail: , post: ", "mail: , post: "} {
+		text := "channels: {mail: email}\npurposes: {tips: {bases: [consent], channels: {" +
+			channels + "}}}"
+
+		var err error
+		pol, names, err = parsed(t, text).Replacing(pol).Bind(int64(i+1), names)
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	for _, tt := range []struct {
+		scope event.Scope
+		want  []string
+	}{
+		{event.Scope{Permissions: []string{"tips/email"}}, []string{"tips/mail"}},
+		{event.Scope{Channels: []string{"email"}}, []string{"tips/mail"}},
+		{event.Scope{Permissions: []string{"tips/email", "tips/mail"}}, nil},
+		{event.Scope{Permissions: []string{"tips/post"}}, nil},
+		{event.Scope{}, nil},
+	} {
+		optOut := event.Event{Kind: event.Withdrawn, Scope: tt.scope}
+		if got := pol.Heirs(&optOut, names); !slices.Equal(got, tt.want) {
+			t.Errorf("Heirs(%+v) = %v, want %v", tt.scope, got, tt.want)
+		}
 	}
 }

@@ -61,6 +61,7 @@ const (
 	rulePublicTask
 	rulePresumed
 	ruleNoBasis
+	ruleUnclassified
 	ruleCount
 )
 
@@ -487,7 +488,7 @@ var generalRules = [ruleCount]rule{
 			// If several countries apply, report the highest age of consent.
 			age := 0
 			e.record.eachAgeCountry(e.consent.Since, func(country [2]byte) {
-				age = max(age, e.permission.AgeOfConsentAt(country, e.consent.Since))
+				age = max(age, e.record.ageOfConsent(e.permission, country, e.consent.Since))
 			})
 			return facts("given_at", e.consent.Since, "birth_date", e.birthText(),
 				"country", e.countryText(e.consent.Since), "age_of_consent", age,

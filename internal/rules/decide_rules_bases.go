@@ -226,6 +226,11 @@ var basisRules = [ruleCount]rule{
 			if e.consent.ConfirmedAt != 0 {
 				return RemedyUseAnotherChannel, askLater
 			}
+			if e.record.needsClearConfirmation(e.permission) {
+				return RemedyRecordConfirmation, "Record the confirmation with its time or its " +
+					"sign-up's reference, if it arrived before the deadline. Don't send another " +
+					"request."
+			}
 			return RemedyNone, ""
 		},
 		facts: func(e *evaluation, _ consent.Basis) []string {
@@ -512,6 +517,32 @@ var basisRules = [ruleCount]rule{
 				return RemedyRecordFacts, recordBusiness
 			}
 			return RemedyNone, ""
+		},
+	},
+
+	// This rule belongs to no basis. It is evaluated after a basis allows, so that it never hides
+	// the reason of another denial.
+	ruleUnclassified: {
+		reason: consent.ReasonUnclassified,
+		number: "unclassified",
+		needs:  withStop,
+		holds:  (*evaluation).isUnclassifiedOptOut,
+
+		condition: "the policy doesn't say whether this is advertising, and the person objected " +
+			"to advertising or is on the suppression list",
+		source: "Art. 21(2), (3) GDPR",
+		denial: "the person opted out of advertising, and the policy doesn't say whether this " +
+			"purpose is advertising",
+		remedy: RemedyMendPolicy,
+		advice: "If the purpose isn't advertising, set direct_marketing: false in the policy. " +
+			"Otherwise set direct_marketing: true or profiling_for_marketing: true.",
+		isOptOut: true,
+		facts: func(e *evaluation, _ consent.Basis) []string {
+			return append(e.laterConsentFacts(), facts(
+				"objected_to_marketing_at", e.facts.mark(MarkObjectedMarketing),
+				"lifted_at", e.facts.mark(MarkLiftedMarketing),
+				"suppressed_at", e.record.SuppressedAt(),
+				"direct_marketing", e.marketingText())...)
 		},
 	},
 }

@@ -40,7 +40,12 @@ purposes:
     bases: [consent, public_task]
     article_9_grounds: {public_task: 'Art. 9(2)(i)'}
   scoring: {significant_decision: true, bases: [consent, contract], necessary_for_contract: true}
-  analytics: {bases: [legitimate_interest], assessment: LIA-3, notice_at_collection: true, overriding_grounds: fraud}
+  analytics:
+    bases: [legitimate_interest]
+    direct_marketing: false
+    assessment: LIA-3
+    notice_at_collection: true
+    overriding_grounds: fraud
   undocumented: {bases: [legitimate_interest]}
   mixed: {bases: [consent, contract], necessary_for_contract: true}
   crm:
@@ -229,6 +234,9 @@ func ruleCases() []ruleCase {
 		{"7", "objected to processing, then lifted", "analytics",
 			[]event.Event{objectionOn(2, event.ObjectionProcessing, "analytics"), liftOn(3)},
 			Question{}, 0, "LEGITIMATE_INTEREST legitimate_interest", 0},
+		{"unclassified", "suppressed, and no marketing key", "cookies",
+			[]event.Event{grantOn(1, "cookies"), eventOn(event.Suppressed, 2)},
+			Question{}, 0, "UNCLASSIFIED consent", 0},
 		{"7", "objected, overriding grounds recorded", "analytics",
 			[]event.Event{objectionOn(2, event.ObjectionUnclear, "analytics"),
 				eventOn(event.GroundsRecorded, 3, "analytics")}, Question{}, 0,

@@ -22,7 +22,7 @@ type Explanation struct {
 
 // Step is an evaluated rule of the decision table.
 type Step struct {
-	Row       string        // the rule's row number, or "undeliverable"
+	Row       string        // the rule's row number, or a word such as "undeliverable"
 	Basis     consent.Basis // the basis it was evaluated for; none for the common rules
 	Condition string
 	// Matched reports whether the condition holds. If so, the rule's outcome applies to Basis, or
@@ -194,6 +194,10 @@ func (eval *evaluation) steps() []Step {
 			steps = steps[:len(steps)-1]
 		}
 		deciding := eval.evaluateBasis(basis)
+		if eval.allows(deciding) && eval.isUnclassifiedOptOut(basis) {
+			steps = append(steps, eval.step(ruleUnclassified, basis, true))
+			continue
+		}
 		steps = append(steps, eval.step(deciding, basis, true))
 
 		if eval.allows(deciding) {
@@ -290,7 +294,8 @@ func (eval *evaluation) failures() []FailedCondition {
 		deciding := eval.evaluateBasis(basis)
 
 		// Stop at a basis that allows, unless a common rule or an earlier basis has ruled it out.
-		if eval.allows(deciding) && !failsAllBases && ruledOutBy == nil {
+		allows := eval.allows(deciding) && !eval.isUnclassifiedOptOut(basis)
+		if allows && !failsAllBases && ruledOutBy == nil {
 			break
 		}
 
@@ -382,6 +387,9 @@ func (eval *evaluation) basisFailures(basis consent.Basis) []FailedCondition {
 	// they are reported here rather than by commonFailures.
 	if id := eval.marketingRule(basis); id != ruleNone {
 		failed = append(failed, eval.failure(id, basis))
+	}
+	if eval.isUnclassifiedOptOut(basis) {
+		failed = append(failed, eval.failure(ruleUnclassified, basis))
 	}
 	return failed
 }

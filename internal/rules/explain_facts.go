@@ -26,6 +26,9 @@ func (eval *evaluation) ruleFacts(id ruleID, basis consent.Basis) []string {
 // that consent is denied.
 func (eval *evaluation) signalFacts(mayAllow bool) []string {
 	list := facts("signal", quotedOrNone(eval.question.Signal.Why))
+	if eval.question.Signal.Kind == SignalObjected && eval.permission.GPCByDefault {
+		list = append(list, fact("gpc", "not set, which means objection for profiling"))
+	}
 
 	// A consent string that gives no consent still appears in the explanation (see
 	// dependsOnSignal), but needs no facts from the record.
@@ -111,7 +114,7 @@ func (eval *evaluation) businessFacts() []string {
 }
 
 func (eval *evaluation) marketingText() string {
-	if eval.permission.MayBeMarketing {
+	if eval.permission.MayBeMarketing || eval.permission.Unclassified {
 		return "not set"
 	}
 	return strconv.FormatBool(eval.permission.DirectMarketing)

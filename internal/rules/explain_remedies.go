@@ -100,7 +100,8 @@ func (r Record) HasOptedOutOf(p *policy.Permission, now consent.Time) bool {
 	eval := newEvaluation(p, r, Question{}, Instant(now))
 	latest := max(eval.facts.latestDenial(p), eval.facts.mark(MarkWithdrawn),
 		eval.facts.at(factErased))
-	return (latest != 0 && !eval.hasLaterConsent(latest)) || eval.refusesOtherMarketing()
+	return (latest != 0 && !eval.hasLaterConsent(latest)) || eval.refusesOtherMarketing() ||
+		eval.isUnclassifiedOptOut(consent.BasisConsent)
 }
 
 // refusesOtherMarketing reports whether the person opted out of other advertising at this address

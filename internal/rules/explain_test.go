@@ -387,7 +387,7 @@ func TestRowsAreComplete(t *testing.T) {
 		case allows && rule.ends:
 			t.Errorf("decision table row %s is an ALLOW row with ends = true, want false",
 				rule.number)
-		case rule.bases == 0 && rule.number != "signal":
+		case rule.bases == 0 && rule.number != "signal" && rule.number != "unclassified":
 			t.Errorf("decision table row %s applies to no basis, want at least one", rule.number)
 		}
 		for _, text := range ReasonSentences(rule.reason).all() {

@@ -396,7 +396,10 @@ func WithDormant(e event.Event, p *policy.Policy, r Record) event.Event {
 			continue
 		}
 
-		current := r.Consent(permission)
+		// Replicas store the result, so every release must pick the same consent.
+		trusting := *permission
+		trusting.TrustsRecord = true
+		current := r.Consent(&trusting)
 
 		// Only a granted consent can be dormant. In other states, consent.Since isn't the time of a
 		// consent, but of a request for consent or a blocking event.

@@ -197,7 +197,7 @@ purposes:
 			[]event.Event{grant(5, "f"), ev(event.Confirmed, 6, "mails/7")}, consent.ReasonConsent},
 		{"without a reference, after a no", "strict",
 			[]event.Event{grant(5, "f"), no, grant(9, "g"),
-				ev(event.Confirmed, undated, "")}, consent.ReasonConsent},
+				ev(event.Confirmed, undated, "")}, consent.ReasonUnconfirmed},
 		{"which the policy refuses", "named", []event.Event{grant(5, "f"), no, grant(9, "g"),
 			ev(event.Confirmed, undated, "")}, consent.ReasonUnconfirmed},
 		{"which has a date", "named", []event.Event{grant(5, "f"), no, grant(9, "g"),

@@ -148,6 +148,8 @@ func drawPermission(t *rapid.T) *policy.Permission {
 	p.CustomerFor = int64(rapid.SampledFrom([]consent.Time{0, 0, 3 * genDay, 12 * genDay}).
 		Draw(t, "customer for"))
 	p.ProfilingForMarketing = oneIn(t, 4, "profiling")
+	p.Unclassified = !isAdvertising(p) && !p.MayBeMarketing && oneIn(t, 3, "unclassified")
+	p.TrustsRecord = false // no policy sets it
 	p.ProfiledAdsOnline = oneIn(t, 8, "profiled ads")
 	p.SignificantDecision = oneIn(t, 8, "significant decision")
 	p.TerminalEquipment = oneIn(t, 6, "terminal equipment")

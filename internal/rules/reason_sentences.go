@@ -432,4 +432,15 @@ var ruleSentences = [ruleCount]struct {
 			Report: LocalizedText{"no rule allows it", "keine Regel erlaubt es"},
 		},
 	},
+	ruleUnclassified: {
+		about: []event.Kind{event.Objected, event.Suppressed, event.Erased},
+		says: Sentences{
+			Person: LocalizedText{"You want no advertising, and this may count as advertising.",
+				"Sie möchten keine Werbung, und dies kann als Werbung gelten."},
+			Staff: LocalizedText{"Wants no advertising, and this may count as advertising.",
+				"Möchte keine Werbung, und dies kann als Werbung gelten."},
+			Report: LocalizedText{"the person wants no advertising, and this may count as such",
+				"die Person möchte keine Werbung, und dies kann als solche gelten"},
+		},
+	},
 }

@@ -238,7 +238,9 @@ func (r Record) Expand(names *event.Names) Details {
 func (r Record) permissionDetails(names *event.Names) (list []PermissionDetails) {
 	for i := 1; i <= names.Len(); i++ {
 		// No policy is available, so use strict requirements to select the strongest consent.
-		strict := policy.Permission{ID: event.NameID(i), ProofRequired: true, DoubleOptIn: true}
+		strict := policy.Permission{
+			ID: event.NameID(i), ProofRequired: true, DoubleOptIn: true, TrustsRecord: true,
+		}
 		strict.PurposeID, strict.ChannelID = names.Parts(strict.ID)
 
 		kind, name := names.Name(strict.ID)

@@ -299,9 +299,24 @@ func (m *denialMerger) keepEndsOfDenied() {
 // dated by their arrival but have an evidence reference are left to backdateReplays.
 func (m *denialMerger) dropUndated(denials []uint64, other Record) {
 	m.dropGrants(asInvalid, func(g limitedGrant) bool {
-		mayBeOlder := g.undated || m.isUnidentified(g.grant)
+		mayBeOlder := g.undated || m.isUnidentified(g.grant) || m.mayHaveOldProof(g.grant, other)
 		return mayBeOlder &&
 			m.isDeniedBefore(g.grant, denials, other.subjectTime(firstReplacedOptOut))
+	})
+}
+
+// mayHaveOldProof reports whether a consent came without a reference, and was followed by a proof
+// that belongs to an earlier consent under an alias. For linked ids, the fold has backdated such a
+// proof, so this never changes a record that replicas store.
+func (m *denialMerger) mayHaveOldProof(g grant, other Record) bool {
+	if m.matcher != nil || g.flags&grantReference == 0 || m.record.referenceHashOf(g) != 0 {
+		return false
+	}
+
+	return slices.ContainsFunc(m.record.submissionTimes(), func(word uint64) bool {
+		hash, provedAt := submissionOf(word)
+		submittedAt, _ := other.findOriginal(g.permission, hash, g.at-1)
+		return provedAt >= g.at && submittedAt != 0
 	})
 }
 

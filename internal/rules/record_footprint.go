@@ -147,10 +147,11 @@ func (r Record) limitsOfGrant(i int) (validFrom, expiresAt consent.Time) {
 	return r.limits(permission, i-first)
 }
 
-// isStringGrant reports whether Decide treats grant i as a consent from a TC string.
+// isStringGrant reports whether grant i has the dates of a consent from a TC string. Unlike
+// stringDate, it ignores stringPrecision, because every release must delete the same records.
 func (r Record) isStringGrant(i int, p *policy.Policy) bool {
 	g := r.grant(i)
 	validFrom, expiresAt := r.limitsOfGrant(i)
 	permission := p.PermissionByID(g.permission)
-	return permission != nil && stringDate(permission, g.at, validFrom, expiresAt) != 0
+	return permission != nil && permission.TCF != 0 && stringDateOf(g.at, validFrom, expiresAt) != 0
 }

@@ -215,14 +215,29 @@ func (r Record) grant(i int) grant {
 	return grantOf(r[offset], r[offset+1])
 }
 
-// grantFor returns grant i, which belongs to permission p. If p sets confirm_by_reference, it omits
-// a double opt-in confirmation that may be a replay. first is the index of p's first grant.
+// grantFor returns grant i, which belongs to permission p. It omits a double opt-in confirmation
+// that may be a replay, if p needs a clear one. first is the index of p's first grant.
 func (r Record) grantFor(p *policy.Permission, i, first int) grant {
 	g := r.grant(i)
-	if p.ConfirmByReference && grantNotes(r.fact(factUndated, p.ID)).of(i-first).unclear {
+	isUnclear := p.DoubleOptIn && grantNotes(r.fact(factUndated, p.ID)).of(i-first).unclear
+	if isUnclear && r.needsClearConfirmation(p) {
 		g.confirmedAt = 0
 	}
 	return g
+}
+
+// needsClearConfirmation reports whether a confirmation for p needs its own time or its consent's
+// reference. It always does with confirm_by_reference, and otherwise after an opt-out. Anna
+// confirms and unsubscribes, and a stranger signs her address up again. The CRM's nightly
+// "confirmed" must not confirm that sign-up.
+func (r Record) needsClearConfirmation(p *policy.Permission) bool {
+	if p.ConfirmByReference || p.TrustsRecord {
+		return p.ConfirmByReference
+	}
+
+	optedOutAt := max(r.refusedAt(p.ID, p.PurposeID, p.ChannelID), r.SuppressedAt(),
+		r.lastErasure(), r.Mark(MarkObjectedMarketing, p), r.Mark(MarkObjectedProcessing, p))
+	return optedOutAt != 0
 }
 
 // grantNotes packs one grantNote per grant of a permission into a word, which the record stores

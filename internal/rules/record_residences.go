@@ -156,6 +156,9 @@ func (f *foldState) setResidences(origin event.NameID, list []uint64) {
 	f.addEffect(event.Applied)
 }
 
+// anyCountry stands for more countries than a record holds. No country has this code.
+var anyCountry = [2]byte{'Z', 'Z'}
+
 // fitResidences shrinks a sorted list to the record's limits by repeatedly merging the two oldest
 // periods. Consents in a merged period are subject to the strictest of its countries.
 func fitResidences(list []uint64) []uint64 {
@@ -173,10 +176,9 @@ func fitResidences(list []uint64) []uint64 {
 		list = sortResidences(list)
 	}
 
-	// If the list still doesn't fit, too many countries apply at once. Replace them all with ZZ, a
-	// code that no country has.
+	// If the list still doesn't fit, too many countries apply at once. Replace them all.
 	if len(list) > maxResidences {
-		return []uint64{newResidence(residenceEnd(list[0]), [2]byte{'Z', 'Z'})}
+		return []uint64{newResidence(residenceEnd(list[0]), anyCountry)}
 	}
 	return list
 }
@@ -258,7 +260,19 @@ func (r Record) reachesConsentAgeAt(
 	}
 
 	r.eachAgeCountry(givenAt, func(country [2]byte) {
-		from = max(from, born.Reaches(p.AgeOfConsentAt(country, givenAt), country))
+		from = max(from, born.Reaches(r.ageOfConsent(p, country, givenAt), country))
 	})
 	return from
+}
+
+// ageOfConsent returns the age of consent in one of the countries that eachAgeCountry visits.
+func (r Record) ageOfConsent(p *policy.Permission, country [2]byte, givenAt consent.Time) int {
+	age := p.AgeOfConsentAt(country, givenAt)
+
+	// Some systems send the same code for an unknown country, to which the default age applies.
+	mayBeAnywhere := country == anyCountry && r.Country() != anyCountry
+	if mayBeAnywhere && !p.TrustsRecord {
+		return max(age, policy.AdultAge)
+	}
+	return age
 }

@@ -38,7 +38,7 @@ func TestBorrowedRevocationLiftsNothingElse(t *testing.T) {
 func TestReplayedGroundsKeepTheirTime(t *testing.T) {
 	const name = "fraud"
 	w := newFixture(t, "purposes: {fraud: {bases: [legitimate_interest], assessment: LIA-1, "+
-		"notice_at_collection: true, overriding_grounds: theft}}")
+		"notice_at_collection: true, overriding_grounds: theft, direct_marketing: false}}")
 	grounds := func(day int, reference string) event.Event {
 		e := eventOn(event.GroundsRecorded, day, name)
 		e.Stamped, e.Evidence.Reference = true, reference

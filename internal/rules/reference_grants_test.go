@@ -19,7 +19,7 @@ func (c *refCase) effectiveGrant() *refGrant {
 		g := &c.grants[i]
 		row := g.failingRow(c)
 		if no := c.closingDenial(); no != 0 && (row == 26 || !c.lists(consent.BasisConsent)) &&
-			(&refCase{p: c.p, grant: g}).hasLaterConsent(no) {
+			(&refCase{refFacts: c.refFacts, p: c.p, grant: g}).hasLaterConsent(no) {
 			row += 100
 		}
 		if c.p.Once && g.ended && !g.dropped {
@@ -69,7 +69,7 @@ func (g *refGrant) failingRow(c *refCase) int {
 	// the age check.
 	case (c.authorised != 0 || c.refusedByName || len(c.moves) > 0) && c.isUnderAge(g):
 		return 11
-	case c.p.DoubleOptIn && !g.confirmed(c.p):
+	case c.p.DoubleOptIn && !g.confirmed(c):
 		return 21
 	case g.notice < c.p.NoticeMin:
 		return 25
@@ -131,16 +131,18 @@ func (c *refCase) isUnderAge(g *refGrant) bool {
 	return !authorised && (refused || g.at < c.consentsFrom(g.at))
 }
 
-func (g *refGrant) confirmed(p *policy.Permission) bool {
-	if g.confirmedAt == 0 || p.ConfirmByReference && g.unclear {
+func (g *refGrant) confirmed(c *refCase) bool {
+	hasOptedOut := c.hasDenial() || c.times["suppressed"] != 0 || c.times["erased"] != 0 ||
+		c.times["objected to marketing"] != 0 || c.times["objected to processing"] != 0
+	if g.confirmedAt == 0 || g.unclear && (c.p.ConfirmByReference || hasOptedOut) {
 		return false
 	}
-	return p.ConfirmWithin == 0 || int64(g.confirmedAt-g.at) <= p.ConfirmWithin
+	return c.p.ConfirmWithin == 0 || int64(g.confirmedAt-g.at) <= c.p.ConfirmWithin
 }
 
 func (c *refCase) hasLaterConsent(denial consent.Time) bool {
 	return c.grant != nil && c.grant.at > denial && c.grant.proven() &&
-		(!c.p.DoubleOptIn || c.grant.confirmed(c.p))
+		(!c.p.DoubleOptIn || c.grant.confirmed(c))
 }
 
 // consentsToProfiling returns false if only undated consents override an objection to profiling. If
@@ -159,7 +161,7 @@ func (c *refCase) consentsToProfiling() bool {
 		}
 		isValid := from <= c.now && (until == 0 || c.now < until) && g.failingRow(c) == 26 &&
 			!c.isUnderAge(&g)
-		isLater := !g.undated && (&refCase{p: c.p, grant: &g}).hasLaterConsent(objected)
+		isLater := !g.undated && (&refCase{refFacts: c.refFacts, p: c.p, grant: &g}).hasLaterConsent(objected)
 		if !g.dropped && isValid && isLater {
 			return true
 		}

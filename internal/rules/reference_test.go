@@ -154,7 +154,7 @@ var refRows = []refRow{
 		return when(c.p.ProofRequired && !c.grant.proven(), "UNPROVEN")
 	}},
 	{21, refConsent, func(c *refCase) string {
-		return when(c.p.DoubleOptIn && !c.grant.confirmed(c.p), "UNCONFIRMED")
+		return when(c.p.DoubleOptIn && !c.grant.confirmed(c), "UNCONFIRMED")
 	}},
 	{22, refConsent, func(c *refCase) string {
 		return when(c.grant.validFrom > c.now, "NOT_YET_VALID")
@@ -245,6 +245,10 @@ func refDecide(
 		if closed := c.marketingReason(basis); closed != "" && !ends {
 			number, reason = 0, closed
 			ends = basis == consent.BasisConsent && (c.hasDenial() || c.hasFault(number))
+		}
+		if slices.Contains(refAllows, number) && p.Unclassified && c.marketingOptOut(basis) != "" {
+			denied = refDecision{Reason: "UNCLASSIFIED", Basis: basis.String()}
+			continue
 		}
 		if slices.Contains(refAllows, number) {
 			return refDecision{true, reason, basis.String(), refObligations(p, basis)}
@@ -347,7 +351,7 @@ func (c *refCase) termReason() (number int, reason string) {
 	// Use the terms of the latest proven and confirmed grant, falling back to the oldest grant.
 	at := -1
 	for i, g := range c.grants {
-		isYes := g.proven() && (!c.p.DoubleOptIn || g.confirmed(c.p))
+		isYes := g.proven() && (!c.p.DoubleOptIn || g.confirmed(c))
 		if !g.dropped && isYes {
 			end = 0
 		}
@@ -455,9 +459,13 @@ func (c *refCase) isCustomer() bool {
 // marketingReason evaluates rows 4 and 6 for a policy that doesn't declare whether the purpose is
 // marketing.
 func (c *refCase) marketingReason(basis consent.Basis) string {
-	if !c.p.MayBeMarketing || basis == consent.BasisContract ||
-		basis == consent.BasisLegalObligation || basis == consent.BasisVitalInterest ||
-		basis == consent.BasisPublicTask {
+	return when(c.p.MayBeMarketing, c.marketingOptOut(basis))
+}
+
+// marketingOptOut returns the reason for which advertising on a basis would be denied.
+func (c *refCase) marketingOptOut(basis consent.Basis) string {
+	if basis == consent.BasisContract || basis == consent.BasisLegalObligation ||
+		basis == consent.BasisVitalInterest || basis == consent.BasisPublicTask {
 		return ""
 	}
 	closes := func(no consent.Time) bool {

@@ -40,7 +40,8 @@ func OverridesOptOut(a *consentv1.ComparedAnswer) bool {
 func IsOptOut(a *consentv1.Answer) bool {
 	switch consent.Reason(a.GetReason()) {
 	case consent.ReasonWithdrawn, consent.ReasonRefused, consent.ReasonObjected,
-		consent.ReasonObjectedMarketing, consent.ReasonSuppressed, consent.ReasonErased:
+		consent.ReasonObjectedMarketing, consent.ReasonSuppressed, consent.ReasonErased,
+		consent.ReasonUnclassified:
 		return true
 	default:
 		return false

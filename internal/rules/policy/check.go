@@ -184,14 +184,10 @@ func (p *parser) addWarnings(d *draft) {
 			"%s aren't applied: set direct_marketing to true or false", d.Name, d.Kind)
 	}
 
-	// Global Privacy Control opts out of targeted advertising, so profiling purposes should set
-	// gpc. Older replicas and sidecars don't support that key, so suggest it in Policy.Undecided
-	// instead of warning.
-	if _, decided := d.set["gpc"]; d.ProfilingForMarketing && !decided {
-		// Don't reword this message: 'policy validate' prints it to stdout, and that output must
-		// stay the same across releases.
-		p.undecided.Add(d.at("profiling_for_marketing"), "%s makes profiles for marketing, and "+
-			"Global Privacy Control is ignored for it: write gpc: objection, or gpc: ignore",
+	// The default is safe, so only policy validation mentions it.
+	if d.GPCByDefault {
+		p.undecided.Add(d.at("profiling_for_marketing"), "%s makes profiles for marketing, so it "+
+			"honors Global Privacy Control by default: write gpc: objection, or gpc: ignore",
 			d.Purpose)
 	}
 

@@ -407,8 +407,7 @@ func (p *parser) addPermissions(drafts []*draft) {
 
 	unused := unusedKeys{}
 	for _, d := range drafts {
-		_, saysIfMarketing := d.set["direct_marketing"]
-		d.MayBeMarketing = !saysIfMarketing && reachesPeople
+		d.assumeSafeDefaults(reachesPeople)
 
 		// Since SixthRules, customer_for requires an actual sale date. Older documents keep their
 		// meaning, and also accept the day on which the sale was recorded.
@@ -443,4 +442,21 @@ func (p *parser) addPermissions(drafts []*draft) {
 			p.Add(key, "%s", message)
 		}
 	}
+}
+
+// assumeSafeDefaults reads the missing marketing keys in the way that honors more opt-outs.
+// reachesPeople is set if the purpose has an outbound channel.
+//
+// MayBeMarketing also determines what replicas store, through SameAddress and the choice among
+// several consents. So its meaning is fixed, and Unclassified covers the remaining purposes.
+func (d *draft) assumeSafeDefaults(reachesPeople bool) {
+	_, saysIfMarketing := d.set["direct_marketing"]
+	_, saysIfProfiling := d.set["profiling_for_marketing"]
+	d.MayBeMarketing = !saysIfMarketing && reachesPeople
+	d.Unclassified = !saysIfMarketing && !saysIfProfiling && !reachesPeople && d.carriesMarketing()
+
+	// Global Privacy Control opts out of targeted advertising.
+	_, saysIfGPC := d.set["gpc"]
+	d.GPCByDefault = !saysIfGPC && d.ProfilingForMarketing
+	d.HonoursGPC = d.HonoursGPC || d.GPCByDefault
 }

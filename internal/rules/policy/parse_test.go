@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
 // defaultPermission returns a permission with the given bases and default values for all other
@@ -30,6 +31,10 @@ func defaultPermission(
 	p.Purpose, p.Channel = event.SplitPermission(name)
 	return p
 }
+
+// ignoreDefaults skips the fields that TestGPCDefault and TestUnclassified cover.
+var ignoreDefaults = cmpopts.IgnoreFields(policy.Permission{},
+	"Unclassified", "HonoursGPC", "GPCByDefault")
 
 // TestPolicyKeys checks the parsing of every permission key, in a purpose with one channel or none.
 func TestPolicyKeys(t *testing.T) {
@@ -156,7 +161,8 @@ func TestPolicyKeys(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			test.set(&test.want)
 			got := parsed(t, "purposes: {"+test.document+"}").Permissions
-			if diff := cmp.Diff([]policy.Permission{test.want}, got); diff != "" {
+			diff := cmp.Diff([]policy.Permission{test.want}, got, ignoreDefaults)
+			if diff != "" {
 				t.Errorf("ParsePolicy() permissions mismatch (-want +got):\n%s", diff)
 			}
 		})
@@ -211,7 +217,7 @@ purposes:
 	}
 	want[1].PushIsNoMail = true
 	want[2].NoticeCurrent, want[2].NoticeMin = 4, 4
-	if diff := cmp.Diff(want, got.Permissions); diff != "" {
+	if diff := cmp.Diff(want, got.Permissions, ignoreDefaults); diff != "" {
 		t.Errorf("ParsePolicy() permissions mismatch (-want +got):\n%s", diff)
 	}
 }

@@ -34,8 +34,8 @@ type Policy struct {
 	Controller  Texts // the company's name and address, for letters
 	Permissions []Permission
 	Warnings    []Fault // valid settings that are probably mistakes; at most 100
-	// Undecided lists up to 100 optional keys that the author should set explicitly. Older replicas
-	// and sidecars don't support these keys, so they are reported only by policy validation.
+	// Undecided lists up to 100 optional keys that the author should set explicitly. Their defaults
+	// are safe, so they are reported only by policy validation.
 	Undecided []Fault
 	// Vendors holds the registrations of the other vendors that a check may name. It is nil without
 	// the key tcf.vendors.

@@ -35,7 +35,10 @@ type Permission struct {
 	DirectMarketing bool
 	// MayBeMarketing is set if direct_marketing is unset and the purpose has an outbound channel
 	// (see marketingRule).
-	MayBeMarketing        bool
+	MayBeMarketing bool
+	// Unclassified is set if a purpose without an outbound channel sets neither direct_marketing
+	// nor profiling_for_marketing, and has a basis that can allow marketing (see ruleUnclassified).
+	Unclassified          bool
 	ProfilingForMarketing bool
 	ProfiledAdsOnline     bool
 	SignificantDecision   bool
@@ -95,6 +98,8 @@ type Permission struct {
 
 	TCF        uint32 // bitmask of the required TCF purposes; 0 if consent strings don't apply
 	HonoursGPC bool   // Global Privacy Control and opt-outs in GPP strings are objections
+	// GPCByDefault is set if HonoursGPC is true only because the purpose profiles, and lacks gpc.
+	GPCByDefault bool
 
 	// SameAddress lists the direct marketing permissions, purposes and channels that use the same
 	// kind of channel, such as email, sorted by NameID. After an opt-out from any of them,
@@ -112,6 +117,11 @@ type Permission struct {
 	// zero key applies to people without a recorded country. The map is nil if the built-in rules
 	// apply.
 	MarketingLaw map[[2]byte]MarketingLine
+
+	// TrustsRecord turns off the doubts about a record that decisions have, but that no rules
+	// version has: those about a confirmation after an opt-out, and about a person with too many
+	// countries. No policy sets it. Code whose result replicas store sets it on a copy.
+	TrustsRecord bool
 
 	Prepared Prepared // precomputed by Bind to speed up decisions
 }

@@ -131,7 +131,9 @@ const gpcObjection, gpcIgnore = "objection", "ignore"
 
 // checkSignals rejects tcf and gpc settings that the permission can't honor.
 func (p *parser) checkSignals(d *draft) {
-	if unobjectable := d.unobjectableBases(); d.HonoursGPC && unobjectable != "" {
+	// The default is never an error, because a document that was once accepted must remain valid.
+	setsObjection := d.HonoursGPC && !d.GPCByDefault
+	if unobjectable := d.unobjectableBases(); setsObjection && unobjectable != "" {
 		p.Add(d.at("gpc"), "%s is based on %s, which people can't object to: remove that basis, "+
 			"or set gpc: ignore", d.Name, unobjectable)
 	}

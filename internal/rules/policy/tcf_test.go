@@ -83,3 +83,23 @@ func TestProfilesWithoutGPC(t *testing.T) {
 		}
 	}
 }
+
+func TestGPCDefault(t *testing.T) {
+	const profiles = "profiling_for_marketing: true, "
+	for keys, want := range map[string]bool{
+		profiles + "bases: [consent]":                                         true,
+		profiles + "bases: [consent], gpc: ignore":                            false,
+		profiles + "bases: [consent], channels: {web: {gpc: ignore}}":         false,
+		profiles + "bases: [consent, contract], necessary_for_contract: true": true,
+		"direct_marketing: true, bases: [consent]":                            false,
+		"bases: [consent]": false,
+	} {
+		p, err := rules.ParsePolicy([]byte("purposes: {ads: {" + keys + "}}"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := p.Permissions[0].HonoursGPC; got != want {
+			t.Errorf("%s: HonoursGPC = %t, want %t", keys, got, want)
+		}
+	}
+}

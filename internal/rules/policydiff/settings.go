@@ -176,7 +176,7 @@ func permissionSettings(p *policy.Permission) settings {
 	if p.HonoursGPC {
 		s["gpc"] = Value{"objection", true}
 	}
-	if !p.MayBeMarketing {
+	if !p.MayBeMarketing && !p.Unclassified {
 		s["direct_marketing"] = valueOf(p.DirectMarketing)
 	}
 

@@ -24,6 +24,7 @@ purposes:
     tcf: [1, 3, 4]
     gpc: objection
   ad_measurement:
+    direct_marketing: false
     terminal_equipment: true
     bases: [consent]
     expires_after: 13mo

@@ -151,7 +151,7 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 	for _, warning := range out.Warnings {
 		c.Messagef("warning: %s", warning.Format(path))
 	}
-	warnUnclassified(c, path, pol, document)
+	warnUnclassified(c, path, pol)
 
 	if out.Changed {
 		if err := out.compare(ctx, c, pol, reply.GetPolicy().GetPermissions()); err != nil {

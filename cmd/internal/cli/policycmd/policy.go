@@ -67,7 +67,7 @@ func validatePolicy(c *cli.Context, path string) error {
 		return err
 	}
 	if out.Valid {
-		warnUnclassified(c, path, pol, document)
+		warnUnclassified(c, path, pol)
 	}
 
 	out.Warnings = cli.FaultOutputs(
@@ -86,8 +86,8 @@ func validatePolicy(c *cli.Context, path string) error {
 }
 
 // warnUnclassified prints the warning of cli.UnclassifiedWarning, if any, to standard error.
-func warnUnclassified(c *cli.Context, path string, pol *policy.Policy, document []byte) {
-	if warning := cli.UnclassifiedWarning(pol, document); warning != "" {
+func warnUnclassified(c *cli.Context, path string, pol *policy.Policy) {
+	if warning := cli.UnclassifiedWarning(pol); warning != "" {
 		c.Messagef("warning: %s: %s", path, warning)
 	}
 }

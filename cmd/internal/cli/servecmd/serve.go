@@ -209,7 +209,7 @@ func (r *replica) prepare(ctx context.Context) (err error) {
 		for _, warning := range cli.FaultOutputs(pol.Warnings) {
 			r.Log.Warn(mistake, "warning", warning.Format(r.config.policy))
 		}
-		if warning := cli.UnclassifiedWarning(pol, r.policy); warning != "" {
+		if warning := cli.UnclassifiedWarning(pol); warning != "" {
 			r.Log.Warn(mistake, "warning", r.config.policy+": "+warning)
 		}
 	}
