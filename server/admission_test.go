@@ -50,11 +50,15 @@ func TestLimits(t *testing.T) {
 	if status.Code(err) != codes.ResourceExhausted {
 		t.Errorf("BatchCheck(request over 4 MiB) = %v, want ResourceExhausted", err)
 	}
-	ctx := metadata.AppendToOutgoingContext(background(t), "x", strings.Repeat("y", 9<<10))
-	if _, err = r.permissions.Check(ctx, &consentv1.CheckRequest{
-		Subject: anna, Permissions: []string{"crm_storage"},
-	}); err == nil {
-		t.Error("Check() with 9 KiB of headers succeeded, want an error")
+
+	for size, wantOK := range map[int]bool{9 << 10: true, 64 << 10: true, 80 << 10: false} {
+		ctx := metadata.AppendToOutgoingContext(background(t), "baggage", strings.Repeat("y", size))
+		_, err = r.permissions.Check(ctx, &consentv1.CheckRequest{
+			Subject: anna, Permissions: []string{"crm_storage"},
+		})
+		if (err == nil) != wantOK {
+			t.Errorf("Check(header of %d bytes) = %v, want success = %t", size, err, wantOK)
+		}
 	}
 }
 

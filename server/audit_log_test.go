@@ -117,6 +117,9 @@ func TestRefuseOnlyDenies(t *testing.T) {
 	for number := range consentv1.EventKind_name {
 		kind := consentv1.EventKind(number)
 		may := event.Kind(kind).IsDenial() && kind != consentv1.EventKind_EVENT_KIND_ERASED
+		if kind == consentv1.EventKind_EVENT_KIND_UNSPECIFIED {
+			continue // invalid for every role
+		}
 		got := !isRefusal(write(as(background(t), "refuse"), &consentv1.Event{Kind: kind}))
 		if got != may {
 			t.Errorf("WriteEvents(%s) with the refuse role: authorized = %t, want %t",

@@ -9,6 +9,7 @@ import (
 	"github.com/consentd/consentd/internal/api/backend"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
 
@@ -60,5 +61,40 @@ func TestPongDuringMigration(t *testing.T) {
 	if pong.GetAge() != nil || migration.GetAge() == nil || migration.GetError() != migrationText {
 		t.Errorf("pong = %v, want no top-level age, and a migration with an age and the error text",
 			pong)
+	}
+}
+
+// lossState is the state of a server that knows of lost writes.
+type lossState struct {
+	migratingState
+	loss error
+}
+
+func (s lossState) LostWrites() error { return s.loss }
+
+// TestLostWritesStopFallbacks checks the flag that keeps clients from asking other servers.
+func TestLostWritesStopFallbacks(t *testing.T) {
+	for _, tt := range []struct {
+		name        string
+		loss, ready error
+		want        bool
+	}{
+		{"cluster's loss", consent.ErrLostWrites, nil, true},
+		{"cache ahead", apierrors.ErrCacheAhead, nil, true},
+		{"cache ahead and cut off", apierrors.ErrCacheAhead, consent.ErrStale, true},
+		{"cluster may have recovered", consent.ErrLostWrites, consent.ErrStale, false},
+	} {
+		r := newRig(t, func(o *Options) {
+			o.State = lossState{migratingState{o.State}, tt.loss}
+			o.Ready = func() error { return tt.ready }
+		})
+		_, err := r.permissions.Check(background(t), &consentv1.CheckRequest{
+			Subject: anna, Permissions: []string{"crm_storage"},
+		})
+
+		wantError(t, err, codes.Unavailable, "STALE")
+		if got := rpcerror.Metadata(err, apierrors.OtherClusterKey) != ""; got != tt.want {
+			t.Errorf("%s: Check() = %v with other_cluster = %t, want %t", tt.name, err, got, tt.want)
+		}
 	}
 }

@@ -54,6 +54,8 @@ func TestFailedOptOuts(t *testing.T) {
 		rows    = `{"rows": {"rows": [{"row": 1, "events": [` + no + `]}]}}` + "\n"
 		invalid = "INVALID_ARGUMENT 1"
 		missed  = "UNCOVERED 1"
+		form    = `{"subject": "anna", "refused": ["newsletter"], "submitted_at": "2026-01-31T12:00:00Z",
+			"evidence": {"method": "web_form", "source": "settings", "reference": "forms/1"}}`
 	)
 	edit := func(text string, pairs ...string) string {
 		return strings.NewReplacer(pairs...).Replace(text)
@@ -75,8 +77,10 @@ func TestFailedOptOuts(t *testing.T) {
 		{"unknown kind", "POST /v1/events", "", edit(write, "withdrawn", "withdraw"), invalid},
 		{"no kind", "POST /v1/events", "", edit(write, `"kind": "withdrawn",`, ""), invalid},
 		{"empty id", "POST /v1/events", "", edit(write, "anna", ""), invalid},
-		{"too many", "POST /v1/events", "", edit(write, no, strings.Repeat(no+",", maxEvents)+no), invalid},
-		{"beside a bad yes", "POST /v1/events", "", edit(write, no, no+","+yes), "UNKNOWN_PERMISSION 1"},
+		{"too many", "POST /v1/events", "", edit(write, no, strings.Repeat(no+",", maxEvents)+no), ""},
+		{"far too many", "POST /v1/events", "", edit(write, no, strings.Repeat("{},", 20*maxEvents)+no), invalid},
+		{"beside a bad yes", "POST /v1/events", "", edit(write, no, no+","+yes), ""},
+		{"typo beside a bad yes", "POST /v1/events", "", edit(typo, "[{", "["+yes+",{"), "UNKNOWN_PERMISSION 1"},
 		{"only a bad yes", "POST /v1/events", "", edit(write, no, yes), ""},
 
 		{"misspelled permission", "POST /v1/events", "", typo, missed},
@@ -89,6 +93,15 @@ func TestFailedOptOuts(t *testing.T) {
 		{"placeholder id", "POST /v1/events", "", edit(write, "anna", "customer-undefined"), missed},
 		{"hidden device", "POST /v1/events", "", edit(write, "anna", uuid.Nil.String()), ""},
 		{"dry run", "POST /v1/events", "", with(`"validate_only": true`, typo), ""},
+
+		{"form", "POST /v1/forms", "", form, ""},
+		{"form without a token", "POST /v1/forms", "Authorization: ", form, "UNAUTHENTICATED 1"},
+		{"unreadable form", "POST /v1/forms", "", edit(form, "subject", "user"), invalid},
+		{"form without an id", "POST /v1/forms", "", edit(form, "anna", ""), invalid},
+		{"form without proof", "POST /v1/forms", "", edit(form, "forms/1", ""), ""},
+		{"misspelled form", "POST /v1/forms", "", edit(form, "newsletter", "adds"), missed},
+		{"form for a placeholder", "POST /v1/forms", "", edit(form, "anna", "null"), missed},
+		{"form with only a bad yes", "POST /v1/forms", "", edit(form, "refused", "granted"), ""},
 
 		{"signal", "POST /v1/signals", "", signal, ""},
 		{"signal for a placeholder", "POST /v1/signals", "", edit(signal, "anna", "null"), missed},

@@ -199,9 +199,9 @@ func TestSidecarWaitsForWrites(t *testing.T) {
 				asked = -1
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
-				if err := write(ctx); tt.bound > 0 && (err == nil || asked != -1) {
-					t.Errorf("WriteEvents(short deadline) = %v, proxied = %t, want an error "+
-						"without proxying", err, asked != -1)
+				if err := write(ctx); asked != consentv1.WaitFor_WAIT_FOR_EVERYWHERE {
+					t.Errorf("WriteEvents(short deadline) = %v with upstream wait_for %s, want it "+
+						"forwarded unchanged, for the replica to reject", err, asked)
 				}
 			})
 		})

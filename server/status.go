@@ -78,9 +78,10 @@ func (m *statusMapper) lossStatus() *status.Status {
 	switch {
 	case loss == nil:
 		return nil
-	case m.ready() != nil:
+	case m.ready() != nil && !errors.Is(loss, apierrors.ErrCacheAhead):
 		// This server is partitioned, and wouldn't know if the cluster has since recovered from the
-		// loss. Return a plain STALE, so that the client tries another server.
+		// loss. Return a plain STALE, so that the client tries another server. That doesn't apply
+		// to a cache that is ahead, because no other server knows of that loss.
 		return rpcerror.Status(rpcerror.WithText(consent.ErrStale, loss.Error()))
 	default:
 		return rpcerror.Status(loss)

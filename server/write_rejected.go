@@ -10,139 +10,228 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/api/protoevent"
 	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/auth"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/optoutcount"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/google/uuid"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 )
 
 // A mistake in one event must not discard the opt-outs beside it. So the server records the valid
 // opt-outs of a rejected write by themselves, and then fails the call. It leaves out erasures,
-// which can't be undone.
+// which can't be undone. A write that meets a full disk is split earlier: see write_partial.go.
 
-// rejections are the reasons after which a write's opt-outs alone may still succeed.
-var rejections = []string{
-	"INVALID_ARGUMENT", "UNKNOWN_PERMISSION", "UNKNOWN_TENANT", "FUTURE_TIME", "PERMISSION_DENIED",
-	"REQUEST_ID_EXPIRED", "REQUEST_ID_FUTURE", "REQUEST_ID_REUSED", "TOO_MANY_NAMES",
-	"TOO_MANY_LINKS", "HISTORY_TOO_LONG", "UPGRADE_REPLICAS", "RESTORING",
+// isRejection reports whether a write failed because of what it contains, so that its opt-outs
+// alone may succeed. After an outage or a timeout, they would fail too.
+func isRejection(err error) bool {
+	failure := rpcerror.Status(err)
+	switch failure.Code() {
+	case codes.InvalidArgument, codes.NotFound, codes.FailedPrecondition, codes.AlreadyExists:
+		return true
+	default:
+		// A restore admits only blocking events.
+		return rpcerror.Reason(failure) == consentv1.ErrorReason_RESTORING.String()
+	}
 }
-
-func errorReason(err error) string { return rpcerror.Reason(rpcerror.Status(err)) }
 
 // failKeepingOptOuts records the valid opt-outs of a failed write, and returns the call's error.
 func (s *recordService) failKeepingOptOuts(
 	ctx context.Context, r *consentv1.WriteEventsRequest, failure error,
 ) error {
-	if r.GetValidateOnly() || !slices.Contains(rejections, errorReason(failure)) {
+	mayBlock := slices.ContainsFunc(r.GetEvents(), optoutcount.MayBlock)
+	if !mayBlock || r.GetValidateOnly() || !isRejection(failure) {
 		return failure
 	}
 	target, err := s.writeTenantOf(ctx, r.GetTenant())
 	if err != nil {
-		return failure
+		return err
 	}
-	valid, isComplete := target.validOptOuts(r.GetEvents())
-	if len(valid) == 0 {
+
+	kept := target.validOptOuts(r.GetEvents())
+	if len(kept) == 0 {
 		return failure
 	}
 
-	// A retry with the same request id doesn't record the opt-outs again.
-	var at consent.Time
-	if id, err := uuid.Parse(r.GetRequestId()); err == nil && backend.RequestID(id).HasTime() {
-		at = consent.Time(binary.BigEndian.Uint64(id[:]) >> 16)
+	// The write may have been rejected for naming too many ids.
+	written := new(consentv1.WriteEventsResponse)
+	for part := range slices.Chunk(kept, maxWriteSubjects) {
+		response, err := s.writeByContent(ctx, target, part, r.GetRequestId())
+		if err != nil {
+			return optOutsFailed(rpcerror.NameTenant(failure, target.name), err)
+		}
+		written.Revision = response.GetRevision()
+		written.Uncovered = append(written.Uncovered, response.GetUncovered()...)
 	}
-	written, err := s.writeByContent(ctx, target, valid, at, r.GetRequestId())
-	switch {
-	case err != nil && slices.Contains(rejections, errorReason(err)):
-		return failure
-	case err != nil:
-		return err // transient, so that the caller retries
+	return optOutsKept(rpcerror.NameTenant(failure, target.name), r.GetEvents(), kept, written)
+}
+
+// optOutsFailed returns the error for a rejected write whose opt-outs have failed too, with err.
+func optOutsFailed(rejection, err error) error {
+	if !isRejection(err) {
+		return err // the caller has to retry, which the rejection wouldn't tell it
+	}
+	return rpcerror.Amend(rejection, "; the write's opt-outs may not be in effect", nil)
+}
+
+// optOutsKept returns the error for a rejected write, which says whether the events that were kept
+// include all blocking events that were sent.
+func optOutsKept(
+	rejection error, sent, kept []*consentv1.Event, written *consentv1.WriteEventsResponse,
+) error {
+	blocking := 0
+	for _, ev := range sent {
+		if optoutcount.MayBlock(ev) {
+			blocking++
+		}
 	}
 
-	text, metadata := "; some of the write's opt-outs may not be in effect", map[string]string{
-		"revision": written.GetRevision(),
+	metadata := map[string]string{apierrors.RevisionKey: written.GetRevision()}
+	if len(kept) < blocking || optoutcount.Miss(kept, written.GetUncovered()) != nil {
+		return rpcerror.Amend(rejection, "; the write's valid opt-outs are recorded, but some of "+
+			"its blocking events may not be in effect", metadata)
 	}
-	if isComplete && optoutcount.Miss(valid, written.GetUncovered()) == "" {
-		text, metadata["opt_outs_recorded"] = "; the write's opt-outs are recorded", "true"
-	}
-	return rpcerror.Amend(rpcerror.NameTenant(failure, target.name), text, metadata, nil)
+	metadata[apierrors.OptOutsRecordedKey] = "true"
+	return rpcerror.Amend(rejection, "; the write's opt-outs are recorded", metadata)
 }
 
 // validOptOuts returns the opt-outs that can be written by themselves. It removes evidence that is
-// invalid, because an opt-out needs none. isComplete is false if it has left out a blocking event.
-func (t *writeTenant) validOptOuts(
-	events []*consentv1.Event,
-) (valid []*consentv1.Event, isComplete bool) {
-	if len(events) > maxEvents {
-		return nil, false
-	}
+// invalid, because an opt-out needs none.
+func (t *writeTenant) validOptOuts(events []*consentv1.Event) (valid []*consentv1.Event) {
 	var names *event.Names
 	if t.tenant != nil {
 		names = t.tenant.Names
 	}
 
+	// The tenant has room for only so many names, so each event is tried with the earlier ones.
 	accepts := func(sent *consentv1.Event) bool {
 		one, err := convert.SubjectEvents([]*consentv1.Event{sent}, t.tenant, t.now)
 		if err != nil || !one[0].Event.IsSafeToRetry() {
 			return false
 		}
 		more, err := names.AddScope(one[0].Event.Scope)
-		if err == nil {
-			names = more
+		if err != nil {
+			return false
 		}
-		return err == nil
+		names = more
+		return true
 	}
 
-	isComplete = true
 	for _, sent := range events {
 		if !optoutcount.MayBlock(sent) {
 			continue
 		}
+		if accepts(sent) {
+			valid = append(valid, sent)
+			continue
+		}
+
 		bare := proto.CloneOf(sent)
 		bare.Evidence = nil
-		switch {
-		case accepts(sent):
-			valid = append(valid, sent)
-		case accepts(bare):
+		if accepts(bare) {
 			valid = append(valid, bare)
-		default:
-			isComplete = false
 		}
 	}
-	return valid, isComplete
+	return valid
 }
 
-// writeByContent writes events under a request id that is derived from their content. While at is
-// within ten minutes, a repeated call therefore writes nothing. That covers the time in which a
-// repeated opt-out would be redated, and so cancel a later consent: see CorrectClockSkew.
+// writeByContent writes events under a request id that is derived from their content, and from the
+// caller's request id, which may be malformed or empty.
+//
+// Anna opts out, the response is lost, and she consents again. If the resent opt-out were written,
+// it would look like one from a slow clock, and cancel her consent: see rules.CorrectClockSkew.
+// That can happen only within ten minutes of the opt-out, which is how long the store remembers a
+// request id. A later repeat keeps its time, and changes nothing.
 func (s *recordService) writeByContent(
-	ctx context.Context, t *writeTenant, events []*consentv1.Event, at consent.Time, salt string,
+	ctx context.Context, t *writeTenant, events []*consentv1.Event, callerID string,
 ) (*consentv1.WriteEventsResponse, error) {
 	r := &consentv1.WriteEventsRequest{Tenant: t.name, Events: events}
-	const window = consent.Time(10 * time.Minute / time.Millisecond)
-	if t.tenant == nil || at <= t.now-window || at >= t.now+window {
-		return s.writeEvents(ctx, r)
-	}
-
-	content, err := proto.MarshalOptions{Deterministic: true}.Marshal(r)
-	if err != nil {
-		return nil, err
-	}
-	// After a restore or a purge, the same content has to be written again.
-	sum := sha256.Sum256(fmt.Appendf(content, " %d %d %s", t.tenant.Epoch, t.tenant.Number, salt))
-	id := uuid.UUID(sum[:16])
-	binary.BigEndian.PutUint64(id[:], uint64(at)<<16|0x7000|uint64(id[6]&15)<<8|uint64(id[7]))
-	id[8] = id[8]&0x3f | 0x80
-	r.RequestId = id.String()
+	r.RequestId = t.contentID(r, callerID)
 
 	written, err := s.writeEvents(ctx, r)
-	if errors.Is(err, consent.ErrRequestExpired) || errors.Is(err, consent.ErrRequestFuture) ||
-		errors.Is(err, consent.ErrRequestReused) {
+	isUnusableID := errors.Is(err, consent.ErrRequestExpired) ||
+		errors.Is(err, consent.ErrRequestFuture) || errors.Is(err, consent.ErrRequestReused)
+	if isUnusableID {
 		r.RequestId = ""
 		return s.writeEvents(ctx, r)
 	}
 	return written, err
+}
+
+// contentID returns a UUIDv7 that depends only on a request and the caller's request id. It returns
+// "" unless that id or the first event has a time that the store would accept in a request id.
+func (t *writeTenant) contentID(r *consentv1.WriteEventsRequest, callerID string) string {
+	at := protoevent.Time(r.GetEvents()[0].GetOccurredAt())
+	if id, err := uuid.Parse(callerID); err == nil && backend.RequestID(id).HasTime() {
+		at = consent.TimeOf(time.Unix(id.Time().UnixTime()))
+	}
+
+	content, err := proto.MarshalOptions{Deterministic: true}.Marshal(r)
+	if err != nil || t.tenant == nil || (at-t.now).Abs() >= backend.RequestWindow {
+		return ""
+	}
+
+	// After a restore or a purge, the same content has to be written again.
+	sum := sha256.Sum256(fmt.Appendf(content, " %d %d %s", t.tenant.Epoch, t.tenant.Number, callerID))
+	id := uuid.UUID(sum[:16])
+
+	// Set the timestamp, the version and the variant (RFC 9562).
+	binary.BigEndian.PutUint64(id[:], uint64(at)<<16|0x7000|uint64(id[6]&0x0f)<<8|uint64(id[7]))
+	id[8] = id[8]&0x3f | 0x80
+	return id.String()
+}
+
+// failKeepingPermitted returns the error for a request with an event that the caller's roles don't
+// allow. It first sends the opt-outs that they do allow through the server, as a request of their
+// own. A sidecar does that too, so it never forwards an event that it has refused.
+func failKeepingPermitted(
+	request any, refusal *auth.EventRefusal, run func(request any) (any, error),
+) error {
+	switch request := request.(type) {
+	case *consentv1.WriteEventsRequest:
+		kept := slices.DeleteFunc(slices.Clone(request.GetEvents()), func(ev *consentv1.Event) bool {
+			return !protoevent.Event(ev).IsSafeToRetry() || !refusal.Permits(ev)
+		})
+		if len(kept) == 0 || request.GetValidateOnly() {
+			return refusal
+		}
+
+		response, err := run(&consentv1.WriteEventsRequest{
+			Tenant:    request.GetTenant(),
+			RequestId: request.GetRequestId(),
+			Events:    kept,
+		})
+		written, _ := response.(*consentv1.WriteEventsResponse)
+		if err != nil {
+			return optOutsFailed(refusal, err)
+		}
+		return optOutsKept(refusal, request.GetEvents(), kept, written)
+
+	case *consentv1.RecordFormRequest:
+		if len(request.GetRefused()) == 0 {
+			return rpcerror.Amend(refusal, "", nil, &consentv1.RecordFormResponse{OptOutsRecorded: true})
+		}
+		optOuts := proto.CloneOf(request)
+		optOuts.Granted = nil
+
+		response, err := run(optOuts)
+		outcome, _ := response.(*consentv1.RecordFormResponse)
+		if err != nil {
+			outcome = rpcerror.FormOutcome(err)
+		}
+		if !outcome.GetOptOutsRecorded() {
+			return err
+		}
+		outcome.IsFinal = false // an operator can add the role
+		return rpcerror.Amend(refusal, "", nil, outcome)
+
+	default:
+		return refusal
+	}
 }

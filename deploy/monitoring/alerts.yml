@@ -480,7 +480,7 @@ groups:
       # The median write takes over half a second, and a slow disk is the cause.
       - alert: ConsentdSlowDisk
         expr: >-
-          histogram_quantile(0.5, sum by (job, le) (rate(grpc_server_handling_seconds_bucket{grpc_method="WriteEvents"}[2m]))) > 0.5
+          histogram_quantile(0.5, sum by (job, le) (rate(grpc_server_handling_seconds_bucket{grpc_method=~"WriteEvents|RecordForm"}[2m]))) > 0.5
           and on (job) histogram_quantile(0.5, rate(consentd_raft_log_sync_seconds_bucket[2m])) > 0.1
         for: 2m
         labels: {severity: page}

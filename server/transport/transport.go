@@ -24,8 +24,9 @@ const (
 	// MaxMessageBytes is the maximum size of a protobuf-encoded message.
 	MaxMessageBytes = 4 << 20
 
-	// MaxHeaderBytes is the maximum size of a gRPC call's headers.
-	MaxHeaderBytes = 8 << 10
+	// MaxHeaderBytes is the maximum size of a call's headers. Tracing baggage alone may take 8 KiB,
+	// and proxies forward all of a site's cookies. A larger gRPC header closes its connection.
+	MaxHeaderBytes = 64 << 10
 
 	// HandshakeTimeout is how long a new connection may take to send its handshake or headers.
 	HandshakeTimeout = 5 * time.Second
@@ -41,6 +42,10 @@ const (
 	idlePing        = time.Minute      // server keepalive interval
 	idlePingTimeout = 20 * time.Second
 
+	// protocolHeaderBytes is the room for gRPC's own headers, and for the 32 bytes that HTTP/2 adds
+	// to the size of each header. net/http allows as much.
+	protocolHeaderBytes = 4 << 10
+
 	// streamWindow is the per-stream flow control window in bytes. It is static because grpc-go's
 	// dynamic sizing sends a ping with nearly every message on a quiet connection. It allows
 	// imports to reach 20 MB/s at a 50 ms RTT.
@@ -54,7 +59,7 @@ const (
 func ConnectionLimits(maxAge time.Duration) []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.MaxRecvMsgSize(MaxMessageBytes),
-		grpc.MaxHeaderListSize(MaxHeaderBytes),
+		grpc.MaxHeaderListSize(MaxHeaderBytes + protocolHeaderBytes),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.StaticStreamWindowSize(streamWindow),
 		grpc.StaticConnWindowSize(streamWindow),

@@ -51,9 +51,17 @@ var ErrCacheAhead = WithText(consent.ErrLostWrites, "this cache has seen writes 
 	"and erasures since the snapshot, and then restart the sidecar, or the application if it uses "+
 	"the in-process cache. See \"Cache ahead of the cluster\" in docs/repair.md")
 
-// OtherClusterKey is the metadata key that marks the errors of a sidecar whose replicas have become
-// another cluster. Clients must not fail over to those replicas.
+// OtherClusterKey is the metadata key that marks the errors of a server whose replicas have become
+// another cluster, or have lost writes. Clients must not fail over to those replicas.
 const OtherClusterKey = "other_cluster"
+
+// The metadata keys of a rejected write that has recorded opt-outs.
+const (
+	// RevisionKey has the revision that includes them.
+	RevisionKey = "revision"
+	// OptOutsRecordedKey is set if no blocking event of the write is left out.
+	OptOutsRecordedKey = "opt_outs_recorded"
+)
 
 // Error describes an API error: its reason, status codes, sentinel and retry behavior.
 type Error struct {

@@ -2,6 +2,8 @@ package apierrors
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules/event"
@@ -35,12 +37,35 @@ func UnknownTenant(name string) error {
 		fmt.Sprintf("unknown tenant %q: %s", name, NoPolicyAdvice))
 }
 
-// UnknownPermission returns the ErrUnknownPermission for a permission that t doesn't have. Like
-// UnknownTenant, it quotes only a valid name.
-func UnknownPermission(t *policy.Tenant, name string) error {
+// SwappedText is the message for an unknown permission that AreSwapped keeps from being quoted.
+const SwappedText = "the policy doesn't declare this permission, and the subject looks like one: " +
+	"pass the subject first, then the permission"
+
+// AreSwapped reports whether a caller has sent a permission as the subject, so that name, which the
+// policy lacks, may be a person's id. That is so if the policy declares the subject, or if only the
+// subject has a channel, as in "newsletter/email".
+func AreSwapped(pol *policy.Policy, subject, name string) bool {
+	subject = strings.ToLower(strings.TrimSpace(subject))
+	if event.ValidPermission(subject) != nil {
+		return false
+	}
+
+	purpose, _, hasChannel := strings.Cut(subject, "/")
+	isOfPurpose := func(p policy.Permission) bool { return p.Purpose == purpose }
+	return slices.ContainsFunc(pol.Permissions, isOfPurpose) ||
+		hasChannel && !strings.Contains(name, "/")
+}
+
+// UnknownPermission returns the ErrUnknownPermission for a permission that t doesn't have. It
+// doesn't quote a name that may be a person's id: one that is invalid, or that was swapped with one
+// of the request's subjects.
+func UnknownPermission(t *policy.Tenant, name string, subjects ...string) error {
+	isSwapped := func(subject string) bool { return AreSwapped(t.Policy, subject, name) }
 	switch {
 	case t.Policy == nil:
 		return WithText(ErrUnknownPermission, NoPolicyText(t.Name))
+	case slices.ContainsFunc(subjects, isSwapped):
+		return WithText(ErrUnknownPermission, SwappedText)
 	case event.ValidPermission(name) != nil:
 		return WithText(ErrUnknownPermission, "the policy doesn't declare this permission, and "+
 			"its name is invalid: check the spelling, and use a name such as newsletter/email "+

@@ -16,9 +16,9 @@ type RequestTimeError struct {
 	Stamp  consent.Time // the time of the newest log entry
 }
 
-// requestWindow is the maximum absolute difference between a request id's timestamp and its log
+// RequestWindow is the maximum absolute difference between a request id's timestamp and its log
 // entry's timestamp.
-const requestWindow consent.Time = 10 * 60 * 1000
+const RequestWindow consent.Time = 10 * 60 * 1000
 
 // Error returns both times, the likely cause, and what to do.
 func (e *RequestTimeError) Error() string {
@@ -32,8 +32,8 @@ func (e *RequestTimeError) Error() string {
 	// If the request id's timestamp is close to the replicas' time, don't blame the caller's clock.
 	// The id must have been rejected against some other time, such as a log entry's timestamp from
 	// a clock that was ahead.
-	isNear := (e.Made - e.Now).Abs() <= requestWindow
-	wasAhead := e.Stamp > e.Now+requestWindow/2
+	isNear := (e.Made - e.Now).Abs() <= RequestWindow
+	wasAhead := e.Stamp > e.Now+RequestWindow/2
 	switch {
 	case isNear && wasAhead && !e.Agreed:
 		// The replicas' clocks disagree, so the local clock may be slow. In that case an expired

@@ -20,31 +20,31 @@ func TestRequestTimeError(t *testing.T) {
 		{
 			"a caller that is ahead",
 			RequestTimeError{
-				Err: consent.ErrRequestFuture, Made: now + 2*requestWindow, Agreed: true,
+				Err: consent.ErrRequestFuture, Made: now + 2*RequestWindow, Agreed: true,
 			},
 			"correct the caller's clock, which is ahead",
 		},
 		{
 			"a caller that is ahead, or a replica that is behind",
-			RequestTimeError{Err: consent.ErrRequestFuture, Made: now + 2*requestWindow},
+			RequestTimeError{Err: consent.ErrRequestFuture, Made: now + 2*RequestWindow},
 			"correct whichever clock is wrong",
 		},
 		{
 			"an old id, or a caller that is behind",
 			RequestTimeError{
-				Err: consent.ErrRequestExpired, Made: now - 2*requestWindow, Agreed: true,
+				Err: consent.ErrRequestExpired, Made: now - 2*RequestWindow, Agreed: true,
 			},
 			"the caller's clock is behind",
 		},
 		{
 			"an old id, or a wrong clock",
-			RequestTimeError{Err: consent.ErrRequestExpired, Made: now - 2*requestWindow},
+			RequestTimeError{Err: consent.ErrRequestExpired, Made: now - 2*RequestWindow},
 			"one of the two clocks is wrong",
 		},
 		{
 			"a stamp that is ahead",
 			RequestTimeError{Err: consent.ErrRequestExpired, Made: now,
-				Stamp: now + 6*requestWindow, Agreed: true},
+				Stamp: now + 6*RequestWindow, Agreed: true},
 			"a replica runs the first release",
 		},
 		{

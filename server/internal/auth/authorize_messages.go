@@ -45,22 +45,27 @@ func (c *Call) authorizeMessage(ctx context.Context, message any) error {
 	return nil
 }
 
-// AuthorizeEvents refuses the events of a form that its caller may not write. It runs in the
-// handler, which still records the noes. It also reports whether the caller may see decisions.
-func (g *Gate) AuthorizeEvents(
-	ctx context.Context, events []*consentv1.Event,
-) (mayCheck bool, err error) {
-	const method = consentv1.RecordService_RecordForm_FullMethodName
-	call, err := g.Authorize(ctx, method)
-	if err != nil || call.caller == nil {
-		return err == nil, err
-	}
+// EventRefusal is returned for an event that the caller's roles don't allow. They may still allow
+// the opt-outs in the same request.
+type EventRefusal struct {
+	error
+	caller *callers.Caller
+}
 
-	needs, err := checkEvents(call.caller, events, ^callers.Roles(0))
-	if err != nil {
-		g.refuse(ctx, call.caller, needs, method, err)
-	}
-	return call.caller.Roles&(anyCheck|callers.Read) != 0, err
+func (e *EventRefusal) Unwrap() error { return e.error }
+
+// Permits reports whether the refused caller may write an event.
+func (e *EventRefusal) Permits(ev *consentv1.Event) bool {
+	return e.caller.Roles&rolesToWrite(ev) != 0
+}
+
+// decisionRoles are the roles that may see a decision and its reason.
+const decisionRoles = anyCheck | callers.Read
+
+// MaySeeDecisions reports whether the caller of a method may learn why a person is denied.
+func (g *Gate) MaySeeDecisions(ctx context.Context, method string) bool {
+	caller, err := g.authorize(ctx, method)
+	return err == nil && (caller == nil || caller.Roles&decisionRoles != 0)
 }
 
 // omitsTenant reports whether a tenant-scoped message has an empty tenant name.
@@ -82,8 +87,14 @@ func checkMessage(caller *callers.Caller, message any) (needs callers.Roles, err
 		// The Compare flag adds decisions to the response, so it requires the check or read role.
 		// Without one, clear the flag instead of rejecting the request, because an optional feature
 		// must never prevent a write.
-		message.Compare = message.GetCompare() && caller.Roles&(anyCheck|callers.Read) != 0
+		message.Compare = message.GetCompare() && caller.Roles&decisionRoles != 0
 		return checkEvents(caller, message.GetEvents(), ^callers.Roles(0))
+	case *consentv1.RecordFormRequest:
+		// Every role that may send a form may write its opt-outs.
+		if len(message.GetGranted()) > 0 {
+			granted := &consentv1.Event{Kind: consentv1.EventKind_EVENT_KIND_GRANTED}
+			return checkEvents(caller, []*consentv1.Event{granted}, ^callers.Roles(0))
+		}
 	case *consentv1.ImportEventsRequest:
 		for _, row := range message.GetRows().GetRows() {
 			if needs, err := checkEvents(caller, row.GetEvents(), importRoles); err != nil {
@@ -106,9 +117,15 @@ func checkEvents(
 	caller *callers.Caller, events []*consentv1.Event, applicable callers.Roles,
 ) (needs callers.Roles, err error) {
 	for _, ev := range events {
+		// No role would help an event without a kind, so the handler rejects it as invalid.
+		if ev.GetKind() == consentv1.EventKind_EVENT_KIND_UNSPECIFIED {
+			continue
+		}
+
 		needs = rolesToWrite(ev) & applicable
 		if caller.Roles&needs == 0 {
-			return needs, rpcerror.Public(missingRoleError(caller, describeEvent(ev), needs))
+			refusal := rpcerror.Public(missingRoleError(caller, describeEvent(ev), needs))
+			return needs, &EventRefusal{refusal, caller}
 		}
 	}
 	return 0, nil

@@ -30,7 +30,8 @@ func TestKindsOfNarrowRoles(t *testing.T) {
 	} {
 		var got []string
 		for kind := consentv1.EventKind(-256); kind < 512; kind++ {
-			if mayWrite(role, &consentv1.Event{Kind: kind}) {
+			// The handler rejects an event without a kind.
+			if kind != 0 && mayWrite(role, &consentv1.Event{Kind: kind}) {
 				got = append(got, strings.TrimPrefix(kind.String(), "EVENT_KIND_"))
 			}
 		}

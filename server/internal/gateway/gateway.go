@@ -26,10 +26,6 @@ const (
 	// to four times as large as its protobuf encoding.
 	MaxBodyBytes = 4 * transport.MaxMessageBytes
 
-	// maxHeaderBytes is the maximum request header size. It allows for proxies that forward all of
-	// a visitor's cookies.
-	maxHeaderBytes = 64 << 10
-
 	// transferTimeout is the timeout for reading a non-streaming request, and for writing a
 	// response or one line of a streamed response.
 	transferTimeout = time.Minute
@@ -167,7 +163,7 @@ func newHTTPServer(handler http.Handler, age maxAge, logger *slog.Logger) *http.
 		ReadHeaderTimeout: transport.HandshakeTimeout,
 		ReadTimeout:       transferTimeout,
 		IdleTimeout:       idleTimeout,
-		MaxHeaderBytes:    maxHeaderBytes,
+		MaxHeaderBytes:    transport.MaxHeaderBytes,
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
 			return age.withExpiry(withPeer(ctx, conn))
 		},

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/propagation"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -105,7 +106,9 @@ func (m *proxiedMethod) handle(
 		return nil, err
 	}
 
-	forward := func(ctx context.Context, _ any) (any, error) { return m.forwardUnary(ctx, request) }
+	forward := func(ctx context.Context, request any) (any, error) {
+		return m.forwardUnary(ctx, request.(proto.Message)) //nolint:errcheck // always a message
+	}
 	return interceptor(ctx, request, &grpc.UnaryServerInfo{FullMethod: m.Name}, forward)
 }
 
@@ -123,16 +126,14 @@ func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message)
 	// propagation. The interceptor waits if wait_for is still EVERYWHERE when this function
 	// returns.
 	if write, isAwaited := propagation.Awaited(request); isAwaited {
-		if m.views.EverywhereWithin() <= 0 {
-			// The sidecar doesn't know the staleness bound yet, so let the replica wait for
-			// propagation. Then reset wait_for, so that the interceptor doesn't wait too.
+		if m.views.EverywhereWithin() <= 0 || m.propagation.Check(ctx, write) != nil {
+			// The replica waits if the sidecar doesn't know the staleness bound yet. It also rejects
+			// a short deadline, so that it can record the opt-outs. Then reset wait_for, so that the
+			// interceptor doesn't wait too.
 			defer setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED)
 		} else {
 			// Ask the replica only to commit, and wait locally. Waiting on the replica would tie up
 			// one of the connection's streams for the whole staleness bound.
-			if err := m.propagation.Check(ctx, write); err != nil {
-				return nil, err
-			}
 			setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED)
 			defer setWaitFor(write, consentv1.WaitFor_WAIT_FOR_EVERYWHERE)
 		}
@@ -140,7 +141,8 @@ func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message)
 
 	if err := m.invoke(ctx, m.Name, request, response); err != nil {
 		// A failed write may have recorded opt-outs.
-		m.waitForWrite(ctx, &consentv1.WriteEventsResponse{Revision: rpcerror.WrittenRevision(err)})
+		m.waitForWritten(ctx, cmp.Or(rpcerror.FormOutcome(err).GetRevision(),
+			rpcerror.Metadata(err, apierrors.RevisionKey)))
 		return response, err
 	}
 	m.waitForWrite(ctx, response)
@@ -150,15 +152,16 @@ func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message)
 // waitForWrite waits up to an eighth of the staleness bound for the local state to include a write.
 // This provides best-effort read-your-writes consistency. Only at_least guarantees it.
 func (p *Proxy) waitForWrite(ctx context.Context, response proto.Message) {
-	var written string
 	switch response := response.(type) {
 	case interface{ GetRevision() string }:
-		written = response.GetRevision()
+		p.waitForWritten(ctx, response.GetRevision())
 	case *consentv1.PutPolicyResponse:
-		written = response.GetPolicy().GetRevision()
+		p.waitForWritten(ctx, response.GetPolicy().GetRevision())
 	}
+}
 
-	// If the response has no revision, there is nothing to wait for.
+// waitForWritten is like waitForWrite for a write's revision, which may be empty.
+func (p *Proxy) waitForWritten(ctx context.Context, written string) {
 	revision, err := consent.ParseRevision(written)
 	if err != nil {
 		return

@@ -58,8 +58,9 @@ func Public(err error) error {
 func WithText(err error, text string) error { return Public(apierrors.WithText(err, text)) }
 
 // UnknownPermission returns the error for a permission that the tenant's policy doesn't declare.
-func UnknownPermission(t *policy.Tenant, name string) error {
-	return Public(apierrors.UnknownPermission(t, name))
+// The subjects are those that the request names with it.
+func UnknownPermission(t *policy.Tenant, name string, subjects ...string) error {
+	return Public(apierrors.UnknownPermission(t, name, subjects...))
 }
 
 // UnknownTenant returns the error for a tenant that doesn't exist.
@@ -95,7 +96,7 @@ type ShortDeadlineError struct {
 func (e *ShortDeadlineError) Error() string {
 	left := max(e.Left, 0).Round(time.Millisecond)
 	return fmt.Sprintf("deadline too short: %s left, but a write takes %s to be in effect "+
-		"everywhere. Nothing was written: allow more time", left, e.Takes)
+		"everywhere, so it was rejected: allow more time", left, e.Takes)
 }
 
 // violation is one invalid field of a request.

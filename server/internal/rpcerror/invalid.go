@@ -64,3 +64,24 @@ func PrefixField(part string, err error) error {
 	}
 	return err
 }
+
+// RenameFields changes the field paths in a validation error, and drops the violations that then
+// repeat an earlier one. It returns other errors unchanged.
+func RenameFields(err error, rename func(field string) string) error {
+	invalid, ok := errors.AsType[*InvalidError](err)
+	if !ok {
+		return err
+	}
+
+	renamed := new(InvalidError)
+	seen := map[[2]string]bool{}
+	for _, v := range invalid.violations {
+		field := rename(v.GetField())
+		if key := [2]string{field, v.GetDescription()}; !seen[key] {
+			seen[key] = true
+			renamed.violations = append(renamed.violations,
+				&violation{Field: field, Description: v.GetDescription()})
+		}
+	}
+	return renamed
+}

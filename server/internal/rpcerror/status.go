@@ -16,9 +16,7 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/protoadapt"
-	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
@@ -110,8 +108,12 @@ func knownStatus(known *apierrors.Error, err error) *status.Status {
 	if errors.Is(known.Err, consent.ErrStale) {
 		// Flag lost writes in the metadata, so that clients can tell them from ordinary staleness.
 		if errors.Is(err, consent.ErrLostWrites) {
-			return newStatusWithMetadata(known.Reason, Truncate(err.Error()),
-				map[string]string{apierrors.LostWritesKey: "true"})
+			// The second key keeps clients from asking their fallbacks, which may answer without
+			// those writes.
+			return newStatusWithMetadata(known.Reason, Truncate(err.Error()), map[string]string{
+				apierrors.LostWritesKey:   "true",
+				apierrors.OtherClusterKey: "true",
+			})
 		}
 		if stale, ok := errors.AsType[*backend.StaleError](err); ok {
 			return newStatusWithMetadata(known.Reason, stale.Error(),
@@ -210,51 +212,6 @@ func NewStatus(
 	reason consentv1.ErrorReason, message string, more ...protoadapt.MessageV1,
 ) *status.Status {
 	return newStatusWithMetadata(reason, message, nil, more...)
-}
-
-// WithFlag returns a status with the reason and message of s, and key set to "true" in its
-// metadata.
-func WithFlag(s *status.Status, key string) *status.Status {
-	known := apierrors.Named(Reason(s))
-	if known == nil {
-		return s
-	}
-	return newStatusWithMetadata(known.Reason, s.Message(), map[string]string{key: "true"})
-}
-
-// Amend returns err's status with a longer message, more metadata, and optionally another detail.
-// The detail precedes the violations, so that FitHeaders shortens those first.
-func Amend(err error, text string, metadata map[string]string, detail proto.Message) error {
-	s := Status(err).Proto()
-	s.Message += text
-
-	info := new(errdetails.ErrorInfo)
-	if len(s.GetDetails()) == 0 || s.GetDetails()[0].UnmarshalTo(info) != nil {
-		return err
-	}
-	proto.Merge(info, &errdetails.ErrorInfo{Metadata: metadata})
-	if s.GetDetails()[0].MarshalFrom(info) != nil {
-		return err
-	}
-	if packed, packErr := anypb.New(detail); packErr == nil {
-		s.Details = slices.Insert(s.GetDetails(), 1, packed)
-	}
-	return status.ErrorProto(s)
-}
-
-// WrittenRevision returns the revision of what a failed write has recorded, or "".
-func WrittenRevision(err error) string {
-	for _, detail := range status.Convert(err).Details() {
-		switch detail := detail.(type) {
-		case *errdetails.ErrorInfo:
-			if revision := detail.GetMetadata()["revision"]; revision != "" {
-				return revision
-			}
-		case *consentv1.RecordFormResponse:
-			return detail.GetRevision()
-		}
-	}
-	return ""
 }
 
 func newStatusWithMetadata(
