@@ -55,6 +55,13 @@ func everyCall(
 			})
 			return err
 		},
+		"CheckDeletion": func(ctx context.Context) error {
+			_, err := r.permissions.CheckDeletion(ctx, &consentv1.CheckDeletionRequest{
+				Tenant: tenant, Permission: permission,
+				Owners: []*consentv1.DataOwner{{Subject: subject}},
+			})
+			return err
+		},
 		"CheckSegment": func(ctx context.Context) error {
 			stream, err := r.permissions.CheckSegment(ctx)
 			if err != nil {
@@ -362,6 +369,7 @@ var backendCalls = map[string][]string{
 	"Check":              {"View", "Record"},
 	"BatchCheck":         {"View", "Record"},
 	"Compare":            {"View", "Record"},
+	"CheckDeletion":      {"View", "Record"},
 	"CheckSegment":       {"View", "Record"},
 	"Explain":            {"View", "Record", "History"},
 	"WriteEvents":        {"View", "Write"},

@@ -51,6 +51,12 @@ var (
 		Slack:  callSlack,
 		Remedy: "split the ids into several messages",
 	}
+	deletionLimit = listlimit.Limit{
+		Each:   checkcore.MaxDeletionIDs,
+		Total:  checkcore.MaxDeletionIDs,
+		Slack:  callSlack,
+		Remedy: "send several calls",
+	}
 	// sanityLimit applies to lists that are short in practice and have no limit in their handler.
 	sanityLimit = listlimit.Limit{Each: 1000, Slack: itemSlack, Remedy: "send fewer"}
 )
@@ -105,6 +111,9 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 		Remedy: "send several calls",
 	},
 	"consent.v1.OwnDecision.also_known_as": aliasesLimit,
+
+	"consent.v1.CheckDeletionRequest.owners": deletionLimit,
+	"consent.v1.DataOwner.also_known_as":     deletionLimit,
 
 	"consent.v1.WriteEventsRequest.events": {
 		Each:   maxEvents,

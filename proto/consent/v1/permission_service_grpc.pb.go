@@ -21,12 +21,13 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	PermissionService_Check_FullMethodName        = "/consent.v1.PermissionService/Check"
-	PermissionService_BatchCheck_FullMethodName   = "/consent.v1.PermissionService/BatchCheck"
-	PermissionService_CheckSegment_FullMethodName = "/consent.v1.PermissionService/CheckSegment"
-	PermissionService_StreamCheck_FullMethodName  = "/consent.v1.PermissionService/StreamCheck"
-	PermissionService_Explain_FullMethodName      = "/consent.v1.PermissionService/Explain"
-	PermissionService_Compare_FullMethodName      = "/consent.v1.PermissionService/Compare"
+	PermissionService_Check_FullMethodName         = "/consent.v1.PermissionService/Check"
+	PermissionService_BatchCheck_FullMethodName    = "/consent.v1.PermissionService/BatchCheck"
+	PermissionService_CheckSegment_FullMethodName  = "/consent.v1.PermissionService/CheckSegment"
+	PermissionService_StreamCheck_FullMethodName   = "/consent.v1.PermissionService/StreamCheck"
+	PermissionService_Explain_FullMethodName       = "/consent.v1.PermissionService/Explain"
+	PermissionService_Compare_FullMethodName       = "/consent.v1.PermissionService/Compare"
+	PermissionService_CheckDeletion_FullMethodName = "/consent.v1.PermissionService/CheckDeletion"
 )
 
 // PermissionServiceClient is the client API for PermissionService service.
@@ -65,6 +66,10 @@ type PermissionServiceClient interface {
 	// server runs the same checks, and counts matches and mismatches in its metrics. The response
 	// contains only the mismatches, and must never be used to allow anything.
 	Compare(ctx context.Context, in *CompareRequest, opts ...grpc.CallOption) (*CompareResponse, error)
+	// CheckDeletion tells another system which of its data to delete. In doubt, it keeps the data. It
+	// changes nothing, and allows nothing. It sees every acknowledged write, so a sidecar always asks
+	// a replica.
+	CheckDeletion(ctx context.Context, in *CheckDeletionRequest, opts ...grpc.CallOption) (*CheckDeletionResponse, error)
 }
 
 type permissionServiceClient struct {
@@ -141,6 +146,16 @@ func (c *permissionServiceClient) Compare(ctx context.Context, in *CompareReques
 	return out, nil
 }
 
+func (c *permissionServiceClient) CheckDeletion(ctx context.Context, in *CheckDeletionRequest, opts ...grpc.CallOption) (*CheckDeletionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckDeletionResponse)
+	err := c.cc.Invoke(ctx, PermissionService_CheckDeletion_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // PermissionServiceServer is the server API for PermissionService service.
 // All implementations must embed UnimplementedPermissionServiceServer
 // for forward compatibility.
@@ -177,6 +192,10 @@ type PermissionServiceServer interface {
 	// server runs the same checks, and counts matches and mismatches in its metrics. The response
 	// contains only the mismatches, and must never be used to allow anything.
 	Compare(context.Context, *CompareRequest) (*CompareResponse, error)
+	// CheckDeletion tells another system which of its data to delete. In doubt, it keeps the data. It
+	// changes nothing, and allows nothing. It sees every acknowledged write, so a sidecar always asks
+	// a replica.
+	CheckDeletion(context.Context, *CheckDeletionRequest) (*CheckDeletionResponse, error)
 	mustEmbedUnimplementedPermissionServiceServer()
 }
 
@@ -204,6 +223,9 @@ func (UnimplementedPermissionServiceServer) Explain(context.Context, *ExplainReq
 }
 func (UnimplementedPermissionServiceServer) Compare(context.Context, *CompareRequest) (*CompareResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Compare not implemented")
+}
+func (UnimplementedPermissionServiceServer) CheckDeletion(context.Context, *CheckDeletionRequest) (*CheckDeletionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckDeletion not implemented")
 }
 func (UnimplementedPermissionServiceServer) mustEmbedUnimplementedPermissionServiceServer() {}
 func (UnimplementedPermissionServiceServer) testEmbeddedByValue()                           {}
@@ -312,6 +334,24 @@ func _PermissionService_Compare_Handler(srv interface{}, ctx context.Context, de
 	return interceptor(ctx, in, info, handler)
 }
 
+func _PermissionService_CheckDeletion_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckDeletionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PermissionServiceServer).CheckDeletion(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: PermissionService_CheckDeletion_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PermissionServiceServer).CheckDeletion(ctx, req.(*CheckDeletionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // PermissionService_ServiceDesc is the grpc.ServiceDesc for PermissionService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -334,6 +374,10 @@ var PermissionService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Compare",
 			Handler:    _PermissionService_Compare_Handler,
+		},
+		{
+			MethodName: "CheckDeletion",
+			Handler:    _PermissionService_CheckDeletion_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

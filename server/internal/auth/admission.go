@@ -221,6 +221,8 @@ func requestsIn(message any) (requests int, areChecks bool) {
 		return len(message.List), true
 	case *consentv1.CompareRequest:
 		return len(message.GetDecisions()), true
+	case *consentv1.CheckDeletionRequest:
+		return len(message.GetOwners()), true
 	case *wire.Chunk:
 		subjects := message.Other.GetSubjects()
 		return len(message.Lengths) + len(subjects.GetIds()) + len(subjects.GetLengths()), true

@@ -229,6 +229,7 @@ func (c *Call) Context(ctx context.Context) context.Context {
 
 	switch c.method {
 	case consentv1.PermissionService_BatchCheck_FullMethodName,
+		consentv1.PermissionService_CheckDeletion_FullMethodName,
 		consentv1.PermissionService_Compare_FullMethodName,
 		consentv1.PermissionService_Explain_FullMethodName:
 		ctx = context.WithValue(ctx, callerKey{}, c.caller)

@@ -45,6 +45,7 @@ var methodAccess = map[string]access{
 		reads:  true,
 		person: true,
 	},
+	consentv1.PermissionService_CheckDeletion_FullMethodName: {roles: anyCheck, reads: true},
 
 	consentv1.RecordService_RecordUses_FullMethodName: {roles: callers.Check, writes: true},
 	consentv1.RecordService_WriteEvents_FullMethodName: {

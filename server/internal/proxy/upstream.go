@@ -22,9 +22,10 @@ import (
 // usesSidecarCredentials are the methods that a sidecar calls with its own credentials, after
 // authorizing the caller itself.
 var usesSidecarCredentials = map[string]bool{
-	consentv1.PermissionService_Check_FullMethodName:        true,
-	consentv1.PermissionService_BatchCheck_FullMethodName:   true,
-	consentv1.PermissionService_CheckSegment_FullMethodName: true,
+	consentv1.PermissionService_Check_FullMethodName:         true,
+	consentv1.PermissionService_BatchCheck_FullMethodName:    true,
+	consentv1.PermissionService_CheckSegment_FullMethodName:  true,
+	consentv1.PermissionService_CheckDeletion_FullMethodName: true,
 }
 
 // withCredentials returns the context for a call to a replica.
