@@ -20,10 +20,13 @@ var errSeveralAliases = rowError(reasonSeveralSubjects,
 
 // readAliases returns every form under which the aliases in a row's cell may be stored.
 func (s *subjectReader) readAliases(cells []string) ([]string, error) {
-	whole := s.wholeCell(cells)
+	return s.readAliasCell(s.wholeCell(cells))
+}
+
+// readAliasCell is like readAliases for the cell whole[0].
+func (s *subjectReader) readAliasCell(whole []string) ([]string, error) {
 	cell := strings.TrimSpace(whole[0])
-	mayBeTuple := !s.isPhone && strings.HasSuffix(cell, ")") // such as Set(a)
-	if s.isLiteral || (!mayBeTuple && !idlist.MayBeList(cell)) {
+	if !s.hasSeveralReadings(cell) {
 		return s.readAlias(whole)
 	}
 
@@ -40,6 +43,37 @@ func (s *subjectReader) readAliases(cells []string) ([]string, error) {
 	}), err
 }
 
+// hasSeveralReadings reports whether a trimmed cell is also read as a list of aliases.
+func (s *subjectReader) hasSeveralReadings(cell string) bool {
+	mayBeTuple := !s.isPhone && strings.HasSuffix(cell, ")") // such as Set(a)
+	return !s.isLiteral && (mayBeTuple || idlist.MayBeList(cell))
+}
+
+// statedAliases returns the aliases that a cell states without a guess: the items of a well-formed
+// list, and the whole cell unless it is an array.
+func (s *subjectReader) statedAliases(cell string) (ids []string) {
+	text := strings.TrimSpace(cell)
+	stated := []string{cell, text}
+
+	// The parts of 12,345 are rather digits than ids.
+	if idlist.MayBeList(text) && ungroup(text) == "" {
+		// {a} may be a GUID.
+		isArray := text[0] == '[' || (text[0] == '{' && strings.Contains(text, ","))
+		if isArray {
+			stated = nil
+		}
+		if items, isWellFormed := idlist.Split(text); isWellFormed {
+			stated = append(stated, items...)
+		}
+	}
+
+	for _, id := range stated {
+		forms, _ := s.readAlias([]string{id}) // the row has the error
+		ids = append(append(ids, id), forms...)
+	}
+	return ids
+}
+
 // appendEnclosed appends the aliases between the parentheses, brackets and quotes of a cell.
 func (s *subjectReader) appendEnclosed(ids []string, cell string) ([]string, error) {
 	isRead := make(map[string]bool, len(ids))
@@ -48,7 +82,7 @@ func (s *subjectReader) appendEnclosed(ids []string, cell string) ([]string, err
 	}
 
 	for _, piece := range idlist.Pieces(cell) {
-		if isRead[piece] || isMissingPart(piece) {
+		if isRead[piece] || NamesNobody(piece) {
 			continue
 		}
 
@@ -68,7 +102,7 @@ func (s *subjectReader) appendEnclosed(ids []string, cell string) ([]string, err
 // readAliasList reads a trimmed cell both as one alias and as a list of aliases.
 func (s *subjectReader) readAliasList(cell string) ([]string, error) {
 	parts, isWellFormed := idlist.Split(cell)
-	parts = slices.DeleteFunc(parts, isMissingPart)
+	parts = slices.DeleteFunc(parts, NamesNobody)
 
 	ids, err := s.readAlias([]string{cell})
 	err = cmp.Or(err, checkAliases(ids...))
@@ -116,8 +150,8 @@ func (s *subjectReader) readAliasPart(part string) ([]string, error) {
 	return ids, checkAliases(ids...)
 }
 
-// isMissingPart reports whether a part of a list stands for no id, such as NULL or undefined.
-func isMissingPart(part string) bool {
+// NamesNobody reports whether a cell or list item stands for no id, such as NULL or undefined.
+func NamesNobody(part string) bool {
 	part = strings.TrimSpace(part)
 	switch {
 	case idlist.MayBeList(part), strings.Contains(part, "@"):

@@ -2,13 +2,16 @@ package lists
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"iter"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/consentd/consentd/lists/internal/dialplan"
+	"github.com/consentd/consentd/lists/internal/idlist"
 )
 
 // This file finds the columns that Options.FurtherColumns names.
@@ -108,6 +111,78 @@ func (r *Reader) groupedAliasWarning() string {
 
 // HasFurtherColumns reports whether Options.FurtherColumns names a column.
 func (r *Reader) HasFurtherColumns() bool { return len(r.options.FurtherColumns) > 0 }
+
+// aliasCells yields the reader and the cell of each alias column of the row that Next returned
+// last.
+func (r *Reader) aliasCells(row *Row) iter.Seq2[*subjectReader, string] {
+	return func(yield func(*subjectReader, string) bool) {
+		f := r.files[r.current]
+		subjects := mainSubjectReader(f.layout)
+		if subjects == nil || row.Fields == nil {
+			return
+		}
+		for i := range subjects.aliases {
+			s := &subjects.aliases[i]
+			if !yield(s, row.Fields[f.positions[s.column]]) {
+				return
+			}
+		}
+	}
+}
+
+// ErrAliasList is returned by Reader.ExactAliases for a cell that may list several aliases.
+var ErrAliasList = errors.New("an alias cell may be a list: repeat the row for each alias")
+
+// ExactAliases returns the aliases of the row that Next returned last, without missing ids and
+// placeholders. It needs Options.LiteralAliases. It never splits a cell, because a part may be a
+// stranger's id. After an error other than ErrAliasList, it still returns the readable aliases.
+func (r *Reader) ExactAliases(row *Row) (aliases []string, problem error) {
+	for s, cell := range r.aliasCells(row) {
+		text := strings.TrimSpace(cell)
+		if NamesNobody(text) {
+			continue
+		}
+		if idlist.MayBeList(text) && !isUUID(strings.Trim(text, "{}")) {
+			return nil, ErrAliasList
+		}
+
+		found, err := s.readAlias([]string{cell})
+		aliases, problem = append(aliases, found...), cmp.Or(problem, err)
+	}
+
+	exact := Row{Subject: row.Subject, AlsoKnownAs: aliases}
+	exact.addUnescapedIDs()
+	return exact.AlsoKnownAs, problem
+}
+
+// GuessedAliases returns the aliases of the row that Next returned last that are only a guess at
+// the meaning of a cell, such as 2 in "MacBook Pro (2)". Such an id may be a stranger's.
+func (r *Reader) GuessedAliases(row *Row) (isGuessed map[string]bool) {
+	for s, cell := range r.aliasCells(row) {
+		if !s.hasSeveralReadings(strings.TrimSpace(cell)) {
+			continue
+		}
+		if isGuessed == nil {
+			isGuessed = map[string]bool{}
+		}
+
+		readings, _ := s.readAliasCell([]string{cell}) // the row has the error
+		for _, id := range readings {
+			isGuessed[id] = true
+		}
+	}
+	if isGuessed == nil {
+		return nil
+	}
+
+	delete(isGuessed, row.Subject)
+	for s, cell := range r.aliasCells(row) {
+		for _, id := range s.statedAliases(cell) {
+			delete(isGuessed, id)
+		}
+	}
+	return isGuessed
+}
 
 // UnusedIDColumns returns the columns whose names suggest that they hold ids, but that neither
 // Options.Column nor Options.FurtherColumns selects. It considers only files that are read for

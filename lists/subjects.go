@@ -394,8 +394,7 @@ type subjectGroup struct {
 	err    error
 }
 
-// GroupBySubject merges the rows of each person, and rewinds the reader. Standard input can't be
-// read twice.
+// GroupBySubject merges the rows of each person, and rewinds the reader.
 //
 // It makes one pass, and retains only the events from each person's second and later rows.
 // SubjectGroups.Events adds the first row's events, so call it for every row, in the order in which
@@ -501,17 +500,17 @@ func (g *SubjectGroups) Events(row Row) ([]*consentv1.Event, error) {
 
 // eachRow calls visit for each row, and then rewinds the reader.
 func (r *Reader) eachRow(visit func(Row)) error {
-	if again, err := r.Rewind(); err != nil || !again {
-		return cmp.Or(err, errors.New("standard input can be read only once"))
+	if err := r.Reset(); err != nil {
+		return err
 	}
 	err := each(r.Next, func(row Row) bool {
 		visit(row)
 		return true
 	})
-	if err == nil {
-		_, err = r.Rewind()
+	if err != nil {
+		return err
 	}
-	return err
+	return r.Reset()
 }
 
 // errMissingFirst is returned if Events hasn't been called for the person's first row.

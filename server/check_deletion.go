@@ -78,7 +78,7 @@ type deletionCall struct {
 	revision consent.Revision
 	known    map[string]rules.Record
 	// linked holds the records of each id's linked ids, which are read from disk.
-	linked map[string][]rules.Record
+	linked map[string]map[event.Pseudonym]rules.Record
 
 	// These fields are reused for each owner.
 	buffer rules.Buffer
@@ -111,7 +111,7 @@ func (s *permissionService) startDeletionCall(
 		decider:  rules.NewDeletionDecider(tenant, permission, r.GetDeleteExpired(), now),
 		revision: view.Revision,
 		known:    make(map[string]rules.Record, len(r.GetOwners())),
-		linked:   map[string][]rules.Record{},
+		linked:   map[string]map[event.Pseudonym]rules.Record{},
 	}
 	return call, &consentv1.CheckDeletionResponse{
 		Revision:      s.views.Token(view.Revision),
@@ -135,10 +135,12 @@ func (c *deletionCall) decide(
 	}
 
 	// A record has the opt-outs of its linked ids, but not their contracts and grounds.
-	if err := c.addLinked(ctx); err != nil {
-		return rules.Deletion{}, err
+	linked, err := c.readLinked(ctx)
+	if err != nil || len(linked) == 0 {
+		return deletion, err
 	}
-	if withLinked := c.decider.Decide(c.person); withLinked.UpTo < deletion.UpTo {
+	withLinked := c.decider.Decide(slices.Concat(c.person, linked))
+	if withLinked.UpTo < deletion.UpTo {
 		return withLinked, nil
 	}
 	return deletion, nil
@@ -199,23 +201,23 @@ func (c *deletionCall) readPerson(ctx context.Context) error {
 	}
 }
 
-// addLinked appends the records of the linked ids to c.person.
-func (c *deletionCall) addLinked(ctx context.Context) error {
+// readLinked returns the records of the ids that are linked to one of c.ids.
+func (c *deletionCall) readLinked(ctx context.Context) (_ []rules.Record, err error) {
+	all := map[event.Pseudonym]rules.Record{}
 	for i, id := range c.ids {
 		if !c.person[i].HasLinks() {
 			continue
 		}
 
 		if _, isRead := c.linked[id]; !isRead {
-			records, err := c.records.LinkedRecords(ctx, c.tenant, id, event.MaxTime)
+			c.linked[id], err = c.records.LinkedRecords(ctx, c.tenant, id, event.MaxTime)
 			if err != nil {
-				return err
+				return nil, err
 			}
-			c.linked[id] = slices.Collect(maps.Values(records))
 		}
-		c.person = append(c.person, c.linked[id]...)
+		maps.Copy(all, c.linked[id])
 	}
-	return nil
+	return slices.Collect(maps.Values(all)), nil
 }
 
 func deletionMessage(d rules.Deletion) *consentv1.Deletion {

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/internal/lib/wording"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/spf13/pflag"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -53,35 +55,89 @@ func (s *IDSample) IsFull() bool { return len(s.ids) == SampleSize }
 // ReportUnknownIDs warns if at most 1 % of a list's ids have a record, although the tenant has
 // records. This catches id mismatches that parsing can't detect, such as hashes or a wrong column.
 //
-// If the lookup fails, the command continues with a warning.
+// It reports whether the tenant has records, but none for a sampled id. If the lookup fails, the
+// command continues with a warning.
 func (c *Context) ReportUnknownIDs(
 	ctx context.Context, server *client.Client, sample *IDSample, use SampleUse,
-) {
+) (isNobodyKnown bool) {
+	reply, err := c.countRecords(ctx, server, sample)
+	if err != nil {
+		cause, _ := c.ErrorText(err)
+		c.ReportSkippedIDCheck(cause, use)
+		return false
+	}
+
+	known := int(reply.GetWithRecord())
+	if !reply.GetTenantHasRecords() || 100*known > len(sample.ids) {
+		return false
+	}
+
+	c.Messagef("consentd: warning: no existing record for %s (ids look like %s). If your "+
+		"application uses a different id format, %s",
+		sample.unknownText(known, use.noun), sample.examples(), use.consequence)
+	return known == 0
+}
+
+// countRecords looks up a sample. The response is nil if there is nothing to compare.
+func (c *Context) countRecords(
+	ctx context.Context, server *client.Client, sample *IDSample,
+) (*consentv1.CountRecordsResponse, error) {
 	if len(sample.ids) == 0 {
-		return
+		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ExtraCall(ctx), c.Timeout)
 	defer cancel()
 
 	reply, err := consentv1.NewRecordServiceClient(server.Conn()).CountRecords(ctx,
 		&consentv1.CountRecordsRequest{Tenant: c.NamedTenant(), Subjects: sample.ids})
-	if err != nil {
-		// A tenant without a policy has no records to compare, and commands report that themselves.
-		if status.Code(err) != codes.NotFound {
-			cause, _ := c.ErrorText(err)
-			c.ReportSkippedIDCheck(cause, use)
-		}
-		return
+
+	// A tenant without a policy has no records to compare, and commands report that themselves.
+	if status.Code(err) == codes.NotFound {
+		return nil, nil
+	}
+	return reply, err
+}
+
+// AudienceGuard stops an audience that is allowed only because nobody in it is known. Hashed ids or
+// a wrong column miss every opt-out, and a legitimate interest then allows everybody.
+type AudienceGuard struct {
+	IDs, Aliases IDSample
+	NewIDs       bool // the user vouches for the format of the ids
+}
+
+// minGuardedAudience is the smallest audience that an AudienceGuard stops. A few unknown people are
+// ordinary.
+const minGuardedAudience = 100
+
+// AddFlag adds --new-ids.
+func (g *AudienceGuard) AddFlag(flags *pflag.FlagSet) {
+	flags.BoolVar(&g.NewIDs, "new-ids", false,
+		"confirm that the ids have the right format, even if none of them has a record")
+}
+
+// Check warns if almost no id has a record. It returns an error if none has, and if allAllowed
+// reports that nobody is denied.
+func (g *AudienceGuard) Check(
+	ctx context.Context, c *Context, server *client.Client, allAllowed func() (bool, error),
+) error {
+	if g.NewIDs {
+		return nil
+	}
+	isNobodyKnown := c.ReportUnknownIDs(ctx, server, &g.IDs, OptOutsMissed)
+	if !isNobodyKnown || g.IDs.seen < minGuardedAudience {
+		return nil
 	}
 
-	known := int(reply.GetWithRecord())
-	if !reply.GetTenantHasRecords() || 100*known > len(sample.ids) {
-		return
+	// The application may record everything under the aliases.
+	aliases, err := c.countRecords(ctx, server, &g.Aliases)
+	if err != nil || aliases.GetWithRecord() > 0 {
+		return err
 	}
-
-	c.Messagef("consentd: warning: no existing record for %s (ids look like %s). If your "+
-		"application uses a different id format, %s",
-		sample.unknownText(known, use.noun), sample.examples(), use.consequence)
+	if isAllowed, err := allAllowed(); err != nil || !isAllowed {
+		return err
+	}
+	return errors.New("everybody is allowed, but no sampled id has a record, so opt-outs may be " +
+		"missed: pass the ids as they were recorded, or add --new-ids if their format is right")
 }
 
 // ReportSkippedIDCheck warns that ReportUnknownIDs couldn't compare a list's ids with the records.

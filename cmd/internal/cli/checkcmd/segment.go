@@ -49,11 +49,14 @@ type segmentOutput struct {
 
 type segmentFlags struct {
 	cli.CheckFlags
-	in          []string
-	out, only   string
-	keepColumns bool
-	optOutTimes bool
-	options     lists.Options
+	in            []string
+	out, only     string
+	keepColumns   bool
+	optOutTimes   bool
+	deletions     bool
+	deleteExpired bool
+	guard         cli.AudienceGuard
+	options       lists.Options
 }
 
 // segmentFormat selects the output format.
@@ -65,28 +68,29 @@ const (
 	decisionsCSV                      // every row with its decision and reason
 	allowedRows                       // the allowed rows, in the format of the input
 	optOutsCSV                        // the ids that have an opt-out, with its time
+	deletionsCSV                      // the ids that have data to delete, with the time up to which
 )
 
 func (f *segmentFlags) format() segmentFormat {
 	switch {
+	case f.deletions:
+		return deletionsCSV
 	case f.optOutTimes:
 		return optOutsCSV
 	case f.keepColumns:
 		return allowedRows
-	case !strings.EqualFold(filepath.Ext(f.out), ".csv"):
-		return allowedLines
-	case f.only != "":
+	case strings.EqualFold(f.only, "all"):
+		return decisionsCSV
+	case strings.EqualFold(filepath.Ext(f.out), ".csv"):
 		return allowedCSV
 	}
-	return decisionsCSV
+	return allowedLines
 }
 
 // validate returns a usage error if the flags are invalid or contradict each other.
 func (f *segmentFlags) validate(c *cli.Context) error {
-	if f.optOutTimes {
-		if err := f.validateOptOutTimes(); err != nil {
-			return err
-		}
+	if err := f.validateFormat(); err != nil {
+		return err
 	}
 	if f.keepColumns && f.out == "" && c.Format != cli.FormatTable {
 		return cli.UsageErrorf("-o %s prints only the summary, so --keep-columns requires an "+
@@ -95,7 +99,53 @@ func (f *segmentFlags) validate(c *cli.Context) error {
 	if err := f.options.Validate(); err != nil {
 		return cli.UsageErrorf("%w", err)
 	}
-	return tableflags.ValidateOnly(f.only)
+	return nil
+}
+
+// validateFormat returns a usage error unless the flags select exactly one output format.
+func (f *segmentFlags) validateFormat() error {
+	isAll := strings.EqualFold(f.only, "all")
+	switch {
+	case f.only != "" && !isAll && !strings.EqualFold(f.only, "allow"):
+		return cli.UsageErrorf("invalid --only %q: must be allow or all", f.only)
+	case f.deleteExpired && !f.deletions:
+		return cli.UsageErrorf("--delete-expired requires --deletions")
+	case f.deletions && f.optOutTimes:
+		return cli.UsageErrorf("--deletions and --opt-out-times write different files: omit one " +
+			"of the two flags")
+	case f.deletions:
+		return f.rejectDecisionFlags("--deletions")
+	case f.optOutTimes:
+		return f.rejectDecisionFlags("--opt-out-times")
+	case f.keepColumns && isAll:
+		return cli.UsageErrorf("--keep-columns writes only the allowed rows: omit it or --only all")
+	case f.format() == allowedCSV && f.only == "":
+		// Neither default is safe, because the file may become an audience or a suppression list.
+		return cli.UsageErrorf("choose the rows of %s: add --only allow for the allowed ids, "+
+			"--keep-columns for their whole rows, or --only all for every id with its decision",
+			cli.OneLine(f.out))
+	}
+	return nil
+}
+
+// rejectDecisionFlags returns a usage error for a flag that applies only to decisions. format is
+// the flag of an output without decisions.
+func (f *segmentFlags) rejectDecisionFlags(format string) error {
+	var flag string
+	switch {
+	case f.keepColumns:
+		flag = "--keep-columns"
+	case f.only != "":
+		flag = "--only"
+	case f.Business:
+		flag = "--business"
+	case f.SimilarGoods:
+		flag = "--similar-goods"
+	default:
+		return nil
+	}
+	return cli.UsageErrorf("%s applies to decisions, and %s writes none: omit one of the two "+
+		"flags", flag, format)
 }
 
 // requirePermission accepts a single argument. Further arguments are usually input files.
@@ -115,7 +165,7 @@ func (f *segmentFlags) warnOfJSONName(c *cli.Context) {
 
 	contents := "one plain id per line, not JSON. Name it .txt, or add --keep-columns to filter " +
 		"JSON Lines"
-	if f.optOutTimes {
+	if f.format() != allowedLines {
 		contents = "CSV, not JSON. Name it .csv"
 	}
 
@@ -124,6 +174,48 @@ func (f *segmentFlags) warnOfJSONName(c *cli.Context) {
 		c.Messagef("warning: %s will contain %s", cli.OneLine(f.out), contents)
 	}
 }
+
+// segmentHelp is the long help of the segment command.
+const segmentHelp = `Filter an audience by checking one permission for each id. The input has one id
+per line, or is CSV or JSON Lines with an id column, and may be gzipped. --in takes a file or a
+directory, and can be repeated.
+
+By default, the allowed ids are written, one per line. If the name of --out ends in .csv, choose the
+contents with one of these flags:
+
+  --only allow    the allowed ids, under the header "subject"
+  --only all      the id, decision and reason of every input row, in input order, including the
+                  denied people. Unusable rows get the decision REJECTED
+  --keep-columns  the allowed rows, whole and in input order
+
+With --keep-columns, CSV stays CSV and JSON Lines stays JSON Lines, whatever the name of --out. All
+input files must have the same format and header. In CSV, ids and other cells that a spreadsheet
+would evaluate as formulas are escaped with an apostrophe, and a warning counts them.
+
+If the input has ids but no row is usable, the command fails and leaves --out unchanged, except with
+--only all. It also fails if 100 or more rows are all allowed, although no sampled id has a record:
+see --new-ids. An input of zero bytes suggests a failed export, so it fails unless the output has
+only allowed people.
+
+With -o json or -o yaml, standard output has only the summary, and the rows or ids go to --out.
+
+If people have several ids, pass the alias columns with --also-column. An opt-out under any of a
+person's ids applies. A cell may list several aliases, as in "a,b", {a,b} or a JSON array.
+
+With --deletions, the output is CSV with the columns subject, delete_up_to and reason. It has the
+ids and aliases that have data to delete: whatever is from that time or earlier. The year 9999 means
+all of it. Restricted people are omitted, and so is data that a contract or a law requires. Each
+alias cell must hold one id, so repeat the row for each alias. If a person has an unreadable id or
+over 1,000 aliases, the command writes the other answers, and then exits with 1.
+
+With --opt-out-times, the output is CSV with the columns subject and opted_out_at. It has the ids
+that have ever opted out or been erased, with the latest such time in UTC. A later consent doesn't
+clear that time, so use it to keep older data out of training. It ignores restrictions, so use
+--deletions to delete data. A repeated id is written again. With --also-column, each id and alias is
+written once, with the latest time among the ids that share a row with it. The valid ids of an
+unusable row are still looked up.
+
+Both flags spell ids as in the input, and write a padded id without its padding too.`
 
 // NewSegmentCommand returns the segment command.
 func NewSegmentCommand(c *cli.Context) *cobra.Command {
@@ -137,41 +229,13 @@ func NewSegmentCommand(c *cli.Context) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "segment PERMISSION",
 		Short: "Filter an audience by one permission",
-		Long: `Filter an audience by checking one permission for each id. The input has one id per
-line, or is CSV or JSON Lines with an id column, and may be gzipped. --in takes a file or a
-directory, and can be repeated.
-
-With --keep-columns, the allowed rows are written to --out or standard output, whole and in input
-order. CSV stays CSV and JSON Lines stays JSON Lines, whatever the name of --out. All input files
-must have the same format and header. In CSV, cells that a spreadsheet would evaluate as formulas
-are escaped with an apostrophe, and a warning counts them. Ids and JSON Lines are never escaped.
-
-Otherwise, only the allowed ids are written, one per line. If the name of --out ends in .csv, the
-file instead has the id, decision and reason for every input row, in input order, including the
-denied people. Unusable rows get the decision REJECTED. Add --only allow for a CSV file with only
-the allowed ids.
-
-If the input has ids but no row is usable, the command fails and leaves --out unchanged, unless
---out gets a decision for every row. With that output, an input of zero bytes fails instead,
-because it suggests a failed export.
-
-With -o json or -o yaml, standard output has only the summary, and the rows or ids go to --out.
-
-If people have several ids, pass the alias columns with --also-column. An opt-out under any of a
-person's ids applies. A cell may list several aliases, as in "a,b", {a,b} or a JSON array.
-
-With --opt-out-times, the output is CSV with the columns subject and opted_out_at. It has the ids
-that have ever opted out or been erased, with the latest such time in UTC. A later consent doesn't
-clear that time, so use it to delete older data. It isn't a decision. Ids are spelled as in the
-input, but one that looks like a spreadsheet formula gets an apostrophe. A repeated id is written
-again. With --also-column, each id and alias is written once, with the latest time among the ids
-that share a row with it. The valid ids of an unusable row are still looked up. An input of zero
-bytes fails.`,
+		Long:  segmentHelp,
 		Example: `  consentd segment recommendations/web --in audience.txt --out allowed.txt
   consentd segment recommendations/web --in users.csv --column user_id --keep-columns --out kept.csv
-  consentd segment recommendations/web --in users.csv --column user_id --out decided.csv
+  consentd segment recommendations/web --in users.csv --column user_id --only all --out decided.csv
   consentd segment recommendations/web --in export/ --column user_id --only allow --out allowed.csv
   consentd segment recommendations/web --in users.csv --column user_id --also-column email
+  consentd segment recommendations/web --in logins.csv --column id --also-column cookie --deletions
   consentd segment recommendations/web --in ids.txt --opt-out-times --out opt-outs.csv
   consentd segment recommendations/web --in ratings.dat --column 1 --delimiter ::`,
 		Args: requirePermission,
@@ -183,15 +247,21 @@ bytes fails.`,
 	cmd.Flags().StringArrayVar(&f.in, "in", nil,
 		"input `FILE` or directory, or - for standard input; repeatable")
 	tableflags.Add(cmd.Flags(), &f.options)
+	tableflags.AddEncoding(cmd.Flags(), &f.options.Encoding)
 	tableflags.AddFurther(cmd.Flags(), &f.options)
 	tableflags.AddAliasCountry(cmd.Flags(), &f.options)
 	cmd.Flags().StringVar(&f.out, "out", "", "output `FILE`, or - for standard output")
 	cmd.Flags().StringVar(&f.only, "only", "",
-		"set to allow to write only the allowed ids, even if --out ends in .csv")
+		"`ROWS` to write: allow for the allowed ids, or all for every id with its decision, as CSV")
 	cmd.Flags().BoolVar(&f.keepColumns, "keep-columns", false,
 		"write the allowed rows with all their columns, in the format of the input")
 	cmd.Flags().BoolVar(&f.optOutTimes, "opt-out-times", false,
-		"write the time of each id's latest opt-out as CSV, instead of decisions")
+		"write the time of each id's latest opt-out as CSV, to filter training data")
+	cmd.Flags().BoolVar(&f.deletions, "deletions", false,
+		"write which of each id's data to delete as CSV, instead of decisions")
+	cmd.Flags().BoolVar(&f.deleteExpired, "delete-expired", false,
+		"with --deletions, also delete all data of an id whose consent has expired")
+	f.guard.AddFlag(cmd.Flags())
 	cobra.CheckErr(cmd.MarkFlagRequired("in"))
 
 	f.AddConsistency(cmd)
@@ -204,6 +274,9 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 
 	// Keep blank rows, because downstream jobs join the output to the input by row number.
 	f.options.KeepBlank = f.format() == decisionsCSV
+
+	// Another reading of an alias may be a stranger, whose opt-out would delete this person's data.
+	f.options.LiteralAliases = f.deletions
 
 	if err := f.validate(c); err != nil {
 		return err
@@ -257,15 +330,20 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 		progress: c.NewProgress(),
 		out:      segmentOutput{Permission: permission, ByReason: map[string]int{}},
 		question: asked,
+		guard:    &f.guard,
 	}
 	s.unusable.to = s.progress
 	if err := s.startOutput(to); err != nil {
 		return err
 	}
 
-	if f.optOutTimes {
+	deletions := &deletionLookup{segment: s}
+	switch s.format {
+	case deletionsCSV:
+		err = deletions.write(ctx, server.Client, f.deleteExpired)
+	case optOutsCSV:
 		err = s.writeOptOutTimes(ctx, server.Client)
-	} else {
+	default:
 		err = s.run(ctx, server.Client, len(f.options.FurtherColumns) > 0)
 	}
 	s.unusable.reportRest()
@@ -274,29 +352,46 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 	if err != nil {
 		return c.DescribePermissionError(ctx, err, permission)
 	}
-	tableflags.ReportWarnings(c, list)
-	if s.checkedNobody() {
-		return fmt.Errorf("no row is usable (%d read), so nothing was written: correct the "+
-			"rows, or select other columns with --column and --also-column", s.out.Subjects)
+	if err := s.checkAudience(ctx, c, server.Client); err != nil {
+		return err
 	}
-	c.ReportUnknownIDs(ctx, server.Client, &s.sample, cli.OptOutsMissed)
 
 	if err := s.finishOutput(file); err != nil {
 		return err
 	}
 	s.warnOfEscapedCells(c)
-	return s.printSummary(c, f.out)
+	if s.format == deletionsCSV {
+		return deletions.finish(c)
+	}
+	return s.printSummary(c)
 }
 
-// warnOfEscapedCells reports changes to a copied table, because a program that reads the table
+// checkAudience prints the warnings about the list. It returns an error if the ids are so wrong
+// that the output would mislead.
+func (s *segment) checkAudience(ctx context.Context, c *cli.Context, server *client.Client) error {
+	tableflags.ReportWarnings(c, s.list)
+	if s.checkedNobody() {
+		return fmt.Errorf("no row is usable (%d read), so nothing was written: correct the "+
+			"rows, or select other columns with --column and --also-column", s.out.Subjects)
+	}
+
+	allAllowed := func() (bool, error) { return s.out.Allowed > 0 && s.out.Denied == 0, nil }
+	return s.guard.Check(ctx, c, server, allAllowed)
+}
+
+// warnOfEscapedCells reports changes to the copied values, because a program that reads the output
 // takes the apostrophe for a part of the value.
 func (s *segment) warnOfEscapedCells(c *cli.Context) {
-	if s.format != allowedRows || s.table.EscapedCells() == 0 {
-		return
+	if s.escapedIDs > 0 {
+		c.Messagef("consentd: warning: added an apostrophe before %s that a spreadsheet might "+
+			"evaluate: remove it before you join the output to a table",
+			wording.CountOf(s.escapedIDs, "id"))
 	}
-	c.Messagef("consentd: warning: escaped %s with a leading apostrophe, so that a spreadsheet "+
-		"doesn't evaluate a formula. To keep all values unchanged, pass the input as JSON "+
-		"Lines, which are never escaped", wording.CountOf(s.table.EscapedCells(), "cell"))
+	if s.format == allowedRows && s.table.EscapedCells() > 0 {
+		c.Messagef("consentd: warning: escaped %s with a leading apostrophe, so that a "+
+			"spreadsheet doesn't evaluate a formula. To keep all values unchanged, pass the input "+
+			"as JSON Lines, which are never escaped", wording.CountOf(s.table.EscapedCells(), "cell"))
+	}
 }
 
 // mayHaveRows reports whether an input is anything but a file of zero bytes. Empty standard input
@@ -339,7 +434,7 @@ func writeEmptySegment(
 	if err := s.finishOutput(file); err != nil {
 		return err
 	}
-	return s.printSummary(c, f.out)
+	return s.printSummary(c)
 }
 
 // archiveExtensions belong to formats that have a header even if they contain no data.
@@ -357,21 +452,24 @@ func (f *segmentFlags) validateEmptyInput() error {
 
 	// An empty list of allowed people fails closed, but an empty suppression list blocks nobody.
 	if f.format() == decisionsCSV {
-		return fmt.Errorf("%s has zero bytes, so %s would list no denied people, and wasn't "+
-			"written: check that the export succeeded", cli.OneLine(f.in[0]), cli.OneLine(f.out))
+		return fmt.Errorf("%s has zero bytes, so the output would list no denied people, and "+
+			"wasn't written: check that the export succeeded", cli.OneLine(f.in[0]))
 	}
-	if f.optOutTimes {
+	if f.optOutTimes || f.deletions {
 		return fmt.Errorf("%s has zero bytes, so the output would list no opt-outs, and wasn't "+
 			"written: check that the export succeeded", cli.OneLine(f.in[0]))
 	}
 	return nil
 }
 
-// probePermission returns an error if the server can't check a permission. It checks an arbitrary
-// id, because reading the policy needs another role.
+// probeSubject is an arbitrary id. Checking it verifies a permission without reading the policy,
+// which needs another role.
+const probeSubject = "consentd-probe"
+
+// probePermission returns an error if the server can't check a permission.
 func probePermission(ctx context.Context, c *cli.Context, permission string) error {
 	return c.Call(ctx, func(ctx context.Context, server *cli.Connection) error {
-		question := client.Question{Subject: "consentd-probe", Permission: permission}
+		question := client.Question{Subject: probeSubject, Permission: permission}
 		_, err := server.Check(ctx, question)
 		return err
 	})
@@ -383,29 +481,17 @@ func (s *segment) checkedNobody() bool {
 	return s.out.Unusable == s.out.Subjects && s.hasUnusableID && s.format != decisionsCSV
 }
 
-// printSummary prints the counts, and notes if the output file isn't limited to allowed ids.
-func (s *segment) printSummary(c *cli.Context, file string) error {
+// printSummary prints the counts.
+func (s *segment) printSummary(c *cli.Context) error {
 	if s.format == optOutsCSV {
 		return s.printOptOutSummary(c)
 	}
 
-	table := func(w io.Writer) {
+	return c.Print(s.out, func(w io.Writer) {
 		fmt.Fprintf(w, "%d ids: %d allowed, %d denied, %d unusable%s\n",
 			s.out.Subjects, s.out.Allowed, s.out.Denied, s.out.Unusable, s.revisionText())
 		cli.PrintCounts(w, s.out.ByReason)
-	}
-	if err := c.Print(s.out, table); err != nil || s.format != decisionsCSV {
-		return err
-	}
-
-	note := fmt.Sprintf("%s has all %s, including the %d denied: add --only allow to write only "+
-		"the allowed ids", cli.OneLine(file), wording.CountOf(s.out.Subjects, "row"), s.out.Denied)
-	if c.Format != cli.FormatTable {
-		c.Messagef("consentd: %s", note)
-		return nil
-	}
-	_, err := fmt.Fprintf(c.Stdout, "\n%s\n", note)
-	return err
+	})
 }
 
 // revisionText returns the end of a summary line. It is empty if the input had no ids.
@@ -461,11 +547,12 @@ type segment struct {
 	format   segmentFormat
 	progress *cli.Progress
 	unusable unusableRows
-	sample   cli.IDSample
+	guard    *cli.AudienceGuard
 	out      segmentOutput
 
 	hasUnusableID bool // an unusable row has an id
 	optedOut      int  // number of rows written for optOutsCSV
+	escapedIDs    int  // number of ids that writeID has escaped
 
 	unanswered []segmentRow
 	readErr    error // error from reading the list; io.EOF after the last row
@@ -618,6 +705,7 @@ func (s *segment) people(yield func(string, []string) bool) {
 		row.subject = strings.Clone(row.subject)
 		for i, id := range furtherIDs {
 			furtherIDs[i] = strings.Clone(id)
+			s.guard.Aliases.Add(id)
 		}
 
 		if !yield(row.subject, furtherIDs) {
@@ -649,7 +737,7 @@ func (s *segment) subjects(yield func(string) bool) {
 func (s *segment) countRow(row *segmentRow) {
 	s.out.Subjects++
 	if row.err == nil {
-		s.sample.Add(row.subject)
+		s.guard.IDs.Add(row.subject)
 		return
 	}
 
@@ -684,8 +772,11 @@ func (s *segment) addRow(row *segmentRow, reason consent.Reason) error {
 			AlsoKnownAs: kept.aliases,
 			Fields:      kept.cells,
 		})
-	case s.format == allowedCSV:
+	case s.format == allowedCSV && strings.HasPrefix(row.subject, "'"):
+		// Such an id is no formula, and nothing would remove a second apostrophe from this file.
 		return s.writeLine(csvCell(row.subject), "\n")
+	case s.format == allowedCSV:
+		return s.writeID(row.subject, "\n")
 	default:
 		return s.writeLine(row.subject, "\n")
 	}
@@ -704,6 +795,8 @@ func (s *segment) startOutput(to io.Writer) (err error) {
 		return s.writeLine(strings.Join([]string{"subject", "decision", "reason"}, ","), "\n")
 	case allowedCSV:
 		return s.writeLine("subject", "\n")
+	case deletionsCSV:
+		return s.writeLine("subject,delete_up_to,reason", "\n")
 	case optOutsCSV:
 		return s.writeLine("subject,opted_out_at", "\n")
 	default:
@@ -723,6 +816,15 @@ func (s *segment) writeLine(start, end string) error {
 	_, _ = s.lines.WriteString(start) // the next write returns this error too
 	_, err := s.lines.WriteString(end)
 	return err
+}
+
+// writeID writes a line of CSV that begins with an id, and counts the id if it is escaped.
+func (s *segment) writeID(id, end string) error {
+	escaped := lists.EscapeID(id)
+	if escaped != id {
+		s.escapedIDs++
+	}
+	return s.writeLine(csvCell(escaped), end)
 }
 
 // idCell formats an id as a CSV cell.

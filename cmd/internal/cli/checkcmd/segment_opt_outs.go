@@ -12,6 +12,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/lists"
 )
@@ -31,31 +32,11 @@ type optOutsOutput struct {
 	Revision      string `json:"revision"`
 }
 
-// validateOptOutTimes returns a usage error for a flag that applies only to decisions.
-func (f *segmentFlags) validateOptOutTimes() error {
-	var flag string
-	switch {
-	case f.keepColumns:
-		flag = "--keep-columns"
-	case f.only != "":
-		flag = "--only"
-	case f.Business:
-		flag = "--business"
-	case f.SimilarGoods:
-		flag = "--similar-goods"
-	default:
-		return nil
-	}
-	return cli.UsageErrorf("%s applies to decisions, and --opt-out-times writes none: omit one "+
-		"of the two flags", flag)
-}
-
 // optOutLookup writes the opt-out times of a segment's list.
 type optOutLookup struct {
 	*segment
 	pending []optOutRow  // rows that await times, oldest first
 	shared  *sharedTimes // nil without alias columns
-	escaped int          // number of written ids that got a spreadsheet escape character
 }
 
 // optOutRow is a row that awaits the times of its ids.
@@ -64,6 +45,8 @@ type optOutRow struct {
 	ids      []string  // the usable ids, or else one empty id that holds the row's place
 	answered int       // number of ids with a response
 	latest   time.Time // the latest opt-out of those ids
+
+	isGuessed map[string]bool // see lists.Reader.GuessedAliases
 }
 
 // writeOptOutTimes writes the ids that have an opt-out. Without aliases, it streams the rows.
@@ -93,11 +76,6 @@ func (s *segment) writeOptOutTimes(ctx context.Context, server *client.Client) e
 			}
 		}
 	}
-	if l.escaped > 0 {
-		s.progress.Messagef("consentd: warning: added an apostrophe before %s that a spreadsheet "+
-			"might evaluate: remove it before you join the output to a table",
-			wording.CountOf(l.escaped, "id"))
-	}
 	return nil
 }
 
@@ -114,7 +92,9 @@ func (l *optOutLookup) ids(yield func(string) bool) {
 		if len(ids) == 0 {
 			ids = []string{""}
 		}
-		l.pending = append(l.pending, optOutRow{segmentRow: segmentRowOf(&row), ids: ids})
+		l.pending = append(l.pending, optOutRow{
+			segmentRow: segmentRowOf(&row), ids: ids, isGuessed: l.list.GuessedAliases(&row),
+		})
 
 		for _, id := range ids {
 			if !yield(id) {
@@ -154,9 +134,11 @@ func (l *optOutLookup) addChunk(chunk *client.OptOutChunk) error {
 			row.err = cmp.Or(row.err, errRejectedID)
 		}
 
-		// The reader also takes a whole array for an alias, but only its own opt-out shows that
-		// it is one.
-		if id := row.ids[row.answered]; at.IsZero() && id != row.subject && isArray(id) {
+		// A guessed alias may be a stranger, so it doesn't get the time of the row.
+		if id := row.ids[row.answered]; row.isGuessed[id] {
+			if !at.IsZero() {
+				l.shared.add(id, at)
+			}
 			row.ids[row.answered] = ""
 		}
 
@@ -176,22 +158,23 @@ func (l *optOutLookup) addChunk(chunk *client.OptOutChunk) error {
 	return nil
 }
 
-// isArray reports whether an alias cell is written like [a] or {a,b}. {a} may be a GUID.
-func isArray(cell string) bool {
-	return strings.HasPrefix(cell, "[") ||
-		(strings.HasPrefix(cell, "{") && strings.Contains(cell, ","))
-}
-
 // finishRow counts a row that has all of its times, and writes it unless the list has aliases.
 func (l *optOutLookup) finishRow(row *optOutRow) error {
 	l.countRow(&row.segmentRow)
 	if l.shared == nil {
-		return l.write(row.subject, row.latest)
+		for _, id := range spellingsOf(row.subject) {
+			if err := l.write(id, row.latest); err != nil {
+				return err
+			}
+		}
+		return nil
 	}
 
 	for _, id := range row.ids {
-		if id != "" {
-			l.shared.add(id, row.latest)
+		for _, spelling := range spellingsOf(id) {
+			if spelling != "" {
+				l.shared.add(spelling, row.latest)
+			}
 		}
 	}
 	return nil
@@ -204,10 +187,13 @@ func (l *optOutLookup) write(id string, at time.Time) error {
 	}
 
 	l.optedOut++
-	if lists.EscapeID(id) != id {
-		l.escaped++
-	}
-	return l.writeLine(idCell(id), ","+at.Format(optOutTimeLayout)+"\n")
+	return l.writeID(id, ","+at.Format(optOutTimeLayout)+"\n")
+}
+
+// spellingsOf returns an id, followed by its restored form if it is padded or otherwise mangled.
+// The table that is joined to the output may have either.
+func spellingsOf(id string) []string {
+	return slices.Compact([]string{id, subjectid.Restored(id)})
 }
 
 // sharedTimes holds, for each id, the latest opt-out among the ids that share a row with it.

@@ -38,7 +38,7 @@ func (u *unusableRows) add(file string, line int, err error) {
 func (u *unusableRows) reportRest() {
 	if rest := u.count - maxNamedRows; rest > 0 {
 		u.to.Messagef("consentd: skipped %s with errors. For details, run "+
-			"'consentd segment --out FILE.csv'", wording.CountOf(rest, "more row"))
+			"'consentd segment --only all --out FILE.csv'", wording.CountOf(rest, "more row"))
 	}
 }
 

@@ -47,7 +47,10 @@ changes, and after an interruption such as a lost connection. To fail closed, tr
 denied during an interruption and after the command exits.
 
 If people have several ids, pass the alias columns with --also-column. An opt-out under any of a
-person's ids applies.`,
+person's ids applies.
+
+A list of 100 or more ids is refused if all are allowed, although no sampled id has a record: see
+--new-ids.`,
 		Example: `  consentd watch recommendations/web --ids audience.txt
   set -o pipefail
   consentd watch newsletter/email --ids users.csv --column email -o ndjson | ./update-mailing-tool`,
@@ -60,8 +63,10 @@ person's ids applies.`,
 	cmd.Flags().StringArrayVar(&list.paths, "ids", nil,
 		"`FILE` of ids, one per line or in a CSV column, or - for standard input; repeatable")
 	tableflags.Add(cmd.Flags(), &list.options)
+	tableflags.AddEncoding(cmd.Flags(), &list.options.Encoding)
 	tableflags.AddFurther(cmd.Flags(), &list.options)
 	tableflags.AddAliasCountry(cmd.Flags(), &list.options)
+	list.guard.AddFlag(cmd.Flags())
 	cobra.CheckErr(cmd.MarkFlagRequired("ids"))
 	q.AddSubject(cmd)
 	return cmd
@@ -210,6 +215,7 @@ type watchList struct {
 	paths    []string
 	options  lists.Options
 	use      listaudit.ColumnUse
+	guard    cli.AudienceGuard
 	subjects []string
 	people   watchPeople   // nil without alias columns
 	rejected []string      // the subjects that the last read dropped because of an unusable row
@@ -262,6 +268,7 @@ func (l *watchList) read(ctx context.Context, list *lists.Reader) error {
 	var subjects []string
 	seen := map[string]struct{}{}
 	unusable := unusableRows{to: l.cli}
+	guard := cli.AudienceGuard{NewIDs: l.guard.NewIDs}
 	for {
 		row, err := list.Next()
 		if errors.Is(err, io.EOF) {
@@ -286,6 +293,10 @@ func (l *watchList) read(ctx context.Context, list *lists.Reader) error {
 			subject := strings.Clone(row.Subject) // rows may share a buffer
 			seen[subject] = struct{}{}
 			subjects = append(subjects, subject)
+			guard.IDs.Add(subject)
+		}
+		for _, alias := range row.AlsoKnownAs {
+			guard.Aliases.Add(alias)
 		}
 	}
 
@@ -293,10 +304,44 @@ func (l *watchList) read(ctx context.Context, list *lists.Reader) error {
 	l.cli.ReportHashes(list.HashedColumns())
 	tableflags.ReportWarnings(l.cli, list)
 
+	allAllowed := func() (bool, error) { return l.allAllowed(ctx, subjects, people) }
+	if err := guard.Check(ctx, l.cli, l.use.Server, allAllowed); err != nil {
+		return err
+	}
+
 	l.rejected = slices.DeleteFunc(slices.Clone(l.subjects),
 		func(subject string) bool { return !people.isUnusable(subject) })
 	l.subjects, l.people = slices.DeleteFunc(subjects, people.isUnusable), people
 	return nil
+}
+
+// allAllowed reports whether none of the subjects is denied.
+func (l *watchList) allAllowed(
+	ctx context.Context, subjects []string, people watchPeople,
+) (bool, error) {
+	withAliases := func(yield func(string, []string) bool) {
+		for _, subject := range subjects {
+			var aliases []string
+			if people != nil {
+				aliases = people.aliasesOf(subject)
+			}
+			if !yield(subject, aliases) {
+				return
+			}
+		}
+	}
+
+	for chunk, err := range l.use.Server.CheckPeople(ctx, l.use.Question, withAliases) {
+		if err != nil {
+			return false, err
+		}
+		for i := range chunk.Asked() {
+			if !chunk.Reason(i).Allows() {
+				return false, nil
+			}
+		}
+	}
+	return true, nil
 }
 
 // changed reloads the list if a file has changed, and reports whether it did. An invalid file is
