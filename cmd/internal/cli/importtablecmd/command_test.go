@@ -81,7 +81,7 @@ func TestMigration(t *testing.T) {
 	addr := startServer(t, policy)
 	path := writeTable(t, "id,ads,stats,sms_opt_out,at",
 		"anna,true,false,true,"+monthsAgo(1), "ben,true,,false,"+monthsAgo(20), "cara,,,,")
-	const flags = "--answer ads,stats=analytics --updated-at at"
+	const flags = "--answer ads,stats=analytics --updated-at at --value =none"
 
 	preview := clitest.Must(t, addr, command(path, flags+" --dry-run")...)
 	want := "PERMISSION CONSENTS OPT-OUTS UNANSWERED ads 2 0 1 analytics 0 1 2 rows: 3 (0 skipped)"

@@ -55,7 +55,7 @@ func drawTime(t *rapid.T) time.Time {
 // wideLayout generates one row per person with their latest choices, and one column per permission.
 func wideLayout(t *rapid.T, id func(int) string) (clicks []click, e export) {
 	e.header = append([]string{"id", "at"}, permissions...)
-	e.flags = "--answer " + strings.Join(permissions, ",") +
+	e.flags = "--value =none --answer " + strings.Join(permissions, ",") +
 		rapid.SampledFrom([]string{" --chosen-at at", " --updated-at at"}).Draw(t, "time flag")
 
 	for person := range people {
