@@ -54,10 +54,10 @@ func (s *recordService) verifyChoices(
 		switch {
 		case ev.GetKind() == consentv1.EventKind_EVENT_KIND_REFUSED:
 			found = form.verifyOptOut(uint32(i), name)
-		case form.awaitsConfirmation(i, name):
+		case form.awaitsConfirmation(uint32(i), name):
 			outcome.AwaitingConfirmation = slices.Insert(outcome.AwaitingConfirmation, 0, name)
 		default:
-			found = form.verifyConsent(name)
+			found = form.verifyConsent(uint32(i), name)
 		}
 
 		if found != nil && len(texts) < maxIneffective {
@@ -119,15 +119,30 @@ func (f *writtenForm) decide(p *policy.Permission) consent.Decision {
 	return rules.Decide(p, f.record, rules.Question{}, f.now)
 }
 
-// awaitsConfirmation reports whether the consent at index is the first step of a double opt-in.
-func (f *writtenForm) awaitsConfirmation(index int, name string) bool {
+// awaitsConfirmation reports whether the consent at index is the first step of a double opt-in. The
+// effect isn't enough to tell, because a resent form gets the effects of its first attempt.
+func (f *writtenForm) awaitsConfirmation(index uint32, name string) bool {
 	p := f.policy.Permission(name)
+	if p == nil || !p.DoubleOptIn || f.decide(p).Allowed {
+		return false
+	}
+
 	isSuperseded := f.written.GetEffects()[index] == consentv1.Effect_EFFECT_SUPERSEDED
-	return p != nil && p.DoubleOptIn && !isSuperseded && !f.decide(p).Allowed
+	return !isSuperseded && f.ignored(index) == nil && f.record.Consent(p).State == rules.StateGiven
 }
 
-// verifyConsent returns nil if a granted permission is allowed.
-func (f *writtenForm) verifyConsent(name string) *ineffectiveChoice {
+// ignored returns the write's report that the consent at index is ignored, or nil.
+func (f *writtenForm) ignored(index uint32) *consentv1.IgnoredConsent {
+	for _, ignored := range f.written.GetIgnoredConsents() {
+		if ignored.GetEvent() == index {
+			return ignored
+		}
+	}
+	return nil
+}
+
+// verifyConsent returns nil if the permission of the consent at index is allowed.
+func (f *writtenForm) verifyConsent(index uint32, name string) *ineffectiveChoice {
 	answer := f.decide(f.policy.Permission(name))
 	if answer.Allowed {
 		return nil
@@ -137,6 +152,9 @@ func (f *writtenForm) verifyConsent(name string) *ineffectiveChoice {
 	text := name + " is still denied"
 	if f.mayCheck || answer.Reason == consent.ReasonNoticeOutdated {
 		text += fmt.Sprintf(" (%s)", answer.Reason)
+	}
+	if ignored := f.ignored(index); ignored != nil {
+		text += ": " + ignored.GetMessage()
 	}
 	return &ineffectiveChoice{consentv1.ChoiceProblem_CHOICE_PROBLEM_STILL_DENIED, text}
 }

@@ -25,7 +25,7 @@ purposes:
   ads: {bases: [consent], direct_marketing: true}
   stats: {bases: [consent], direct_marketing: false}
   fraud: {bases: [legitimate_interest], direct_marketing: false}
-  tax: {channels: {post: {bases: [legal_obligation]}}}
+  tax: {bases: [legal_obligation], statute: AO 147}
   news: {direct_marketing: true, channels: {email: {bases: [consent], double_opt_in: true}}}
 `
 

@@ -157,7 +157,9 @@ func (s *recordService) writeByContent(
 	written, err := s.writeEvents(ctx, r)
 	isUnusableID := errors.Is(err, consent.ErrRequestExpired) ||
 		errors.Is(err, consent.ErrRequestFuture) || errors.Is(err, consent.ErrRequestReused)
-	if isUnusableID {
+
+	// A retracted opt-out is recorded again only by a write that isn't taken for a retry.
+	if r.GetRequestId() != "" && (isUnusableID || len(written.GetStillRetracted()) > 0) {
 		r.RequestId = ""
 		return s.writeEvents(ctx, r)
 	}

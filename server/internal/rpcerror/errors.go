@@ -58,7 +58,7 @@ func Public(err error) error {
 func WithText(err error, text string) error { return Public(apierrors.WithText(err, text)) }
 
 // UnknownPermission returns the error for a permission that the tenant's policy doesn't declare.
-// The subjects are those that the request names with it.
+// subjects are the ids that the request names with it.
 func UnknownPermission(t *policy.Tenant, name string, subjects ...string) error {
 	return Public(apierrors.UnknownPermission(t, name, subjects...))
 }
