@@ -368,13 +368,15 @@ func (m *mockServer) checkRequests(t *testing.T, c *testCase, server *exchange, 
 	}
 }
 
-// checkWrites checks that retries are identical to the original write. Only a form submission makes
-// a second write, which must use a new request id.
+// checkWrites checks that retries are identical to the original write.
 func checkWrites(t *testing.T, c *testCase, seen []seenRequest) {
 	t.Helper()
 	bodies, ids, contents := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	for _, request := range seen {
-		if request.path == "/v1/events" {
+		if isForm := c.Call == "record_form"; isForm != (request.path == "/v1/forms") {
+			t.Errorf("%s: got a request to %s, want /v1/forms only for forms", c.Name, request.path)
+		}
+		if request.path == "/v1/events" || request.path == "/v1/forms" {
 			id := requestIDField.FindString(request.body)
 			bodies[request.body] = true
 			ids[id] = true
@@ -385,7 +387,7 @@ func checkWrites(t *testing.T, c *testCase, seen []seenRequest) {
 	if len(ids) != len(bodies) || len(contents) != len(bodies) {
 		t.Errorf("%s: got requests %v, want one request id per distinct write", c.Name, bodies)
 	}
-	if len(bodies) > 1 && c.Call != "record_form" && !c.WithdrawFirst {
+	if len(bodies) > 1 && !c.WithdrawFirst {
 		t.Errorf("%s: got request bodies %v, want retries to be identical", c.Name, bodies)
 	}
 }
@@ -433,9 +435,10 @@ func decodeLines(t *testing.T, text string) (messages []any) {
 			delete(fields, "request_id")
 			events, _ := fields["events"].([]any)
 			for _, ev := range events {
-				roundTime(ev)
+				roundTime(ev, "occurred_at")
 			}
 		}
+		roundTime(message, "submitted_at")
 		messages = append(messages, message)
 	}
 	return messages
@@ -443,17 +446,17 @@ func decodeLines(t *testing.T, text string) (messages []any) {
 
 // roundTime replaces a client-generated timestamp with "now" if it is recent, and otherwise
 // truncates it to the hour. A caller-supplied timestamp is only reformatted.
-func roundTime(ev any) {
-	fields, _ := ev.(map[string]any)
-	text, _ := fields["occurred_at"].(string)
+func roundTime(message any, name string) {
+	fields, _ := message.(map[string]any)
+	text, _ := fields[name].(string)
 	at, err := time.Parse(time.RFC3339, text)
 	switch {
 	case err != nil:
 	case fields["stamped"] != true:
-		fields["occurred_at"] = at.Format(time.RFC3339Nano)
+		fields[name] = at.Format(time.RFC3339Nano)
 	case time.Since(at).Abs() < 10*time.Minute:
-		fields["occurred_at"] = "now"
+		fields[name] = "now"
 	default:
-		fields["occurred_at"] = at.UTC().Truncate(time.Hour).Format(time.RFC3339)
+		fields[name] = at.UTC().Truncate(time.Hour).Format(time.RFC3339)
 	}
 }

@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/client/consenttest"
 	"github.com/consentd/consentd/consent"
@@ -145,9 +143,9 @@ func wantRanking(t *testing.T, server *consenttest.Server, isAllowed bool, subje
 	}
 }
 
-// TestResentOptOutsStayRetracted resends a retracted opt-out and a retracted erasure with each
-// client, and follows the advice in its log.
-func TestResentOptOutsStayRetracted(t *testing.T) {
+// TestResentRetractedEvents resends a retracted opt-out and a retracted erasure with each client.
+// The opt-out applies again. The erasure doesn't, until the test follows the advice in the log.
+func TestResentRetractedEvents(t *testing.T) {
 	t.Parallel()
 	testlong.SkipUnlessFull(t)
 	for _, language := range []string{"go", "python", "javascript", "php", "java"} {
@@ -159,15 +157,12 @@ func TestResentOptOutsStayRetracted(t *testing.T) {
 			retractAll(t, server, "ben")
 
 			log := resendIn(t, language, server, "settings", submittedAt)
-			for _, advice := range []string{
-				"record it again with the same time and a new source",
-				"erase the id again with the current time",
-			} {
-				if !strings.Contains(log, advice) {
-					t.Errorf("log of the replay = %q, want %q", log, advice)
-				}
+			const advice = "erase the id again with the current time"
+			if !strings.Contains(log, advice) || strings.Contains(log, "new source") {
+				t.Errorf("log of the replay = %q, want only %q", log, advice)
 			}
-			wantRanking(t, server, true, "anna", "ben")
+			wantRanking(t, server, false, "anna")
+			wantRanking(t, server, true, "ben")
 
 			if log := resendIn(t, language, server, "settings-2", time.Now()); log != "" {
 				t.Errorf("log after following the advice = %q, want none", log)
@@ -175,48 +170,4 @@ func TestResentOptOutsStayRetracted(t *testing.T) {
 			wantRanking(t, server, false, "anna", "ben")
 		})
 	}
-}
-
-// TestResentSignalStaysRetracted follows the advice of the Go SDK, the only client with signals.
-func TestResentSignalStaysRetracted(t *testing.T) {
-	t.Parallel()
-	server := consenttest.Start(t, rankingPolicy)
-	log := new(logtest.Recorder)
-	sdk, err := client.Dial(t.Context(), server.Addr, client.WithLogger(log.Logger()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer sdk.Close()
-
-	send := func() *consentv1.RecordSignalResponse {
-		reply, err := sdk.RecordSignal(t.Context(), &consentv1.RecordSignalRequest{
-			Subject: "anna", Signals: &consentv1.Signals{Gpc: true},
-			OccurredAt: timestamppb.New(submittedAt),
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return reply
-	}
-	send()
-	retractAll(t, server, "anna")
-
-	reply := send()
-	const advice = "record it with Write, with the kind and time in the response and a new source"
-	if len(log.Lines(advice)) != 1 {
-		t.Fatalf("log of the replay = %q, want %q", log, advice)
-	}
-	wantRanking(t, server, true, "anna")
-
-	retracted := reply.GetStillRetracted()[0]
-	signal := reply.GetRecorded()[retracted.GetEvent()]
-	_, err = sdk.Write(t.Context(), &consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
-		Subject: "anna", Kind: signal.GetKind(), OccurredAt: retracted.GetOccurredAt(),
-		Scope:    &consentv1.Scope{Permissions: []string{signal.GetPermission()}},
-		Evidence: &consentv1.Evidence{Source: "gpc/resent"},
-	}}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	wantRanking(t, server, false, "anna")
 }

@@ -4,7 +4,6 @@
 const { ConsentdError } = require('./replies.js');
 
 const signalNames = ['tc_string', 'gpp', 'gpp_sid', 'gpc', 'vendors'];
-const permissionPattern = /^[a-z0-9_.-]{1,64}(\/[a-z0-9_.-]{1,64})?$/;
 
 // Throws for anything but a plain object. The fields of a promise or Map would be left out, and one
 // of them may be an opt-out.
@@ -81,29 +80,4 @@ function idOf(id) {
     'an id must be a string, or a nonzero integer below 2^53', 'INVALID_ARGUMENT');
 }
 
-/**
- * Returns whether a caller may have passed the permission as the subject.
- * @type {(subject: unknown, permission: unknown) => boolean}
- */
-function lookSwapped(subject, permission) {
-  if (typeof permission !== 'string' || !permissionPattern.test(permission)) return true;
-
-  // An id may also be a valid name, so only a channel in the wrong argument shows a swap.
-  return typeof subject === 'string' && subject.includes('/') && !permission.includes('/') &&
-    permissionPattern.test(subject);
-}
-
-/**
- * Replaces an error that quotes an unknown permission, which may be a person's id.
- * @param {any} error
- */
-function withoutName(error) {
-  if (error?.reason !== 'UNKNOWN_PERMISSION') return error;
-  return new ConsentdError(
-    "the policy doesn't declare this permission: check its name, and pass the subject first",
-    error.reason);
-}
-
-module.exports = {
-  checkOptions, checkPlain, idOf, isId, knownOf, lookSwapped, permissionPattern, withoutName,
-};
+module.exports = { checkOptions, checkPlain, idOf, isId, knownOf };

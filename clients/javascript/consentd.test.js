@@ -244,20 +244,18 @@ test('arguments of the wrong type send nothing', async (t) => {
   assert.equal(exchange.mock.callCount(), 0);
 });
 
-test("close waits for a rejected form's opt-outs", async (t) => {
+test('close waits for a form', async (t) => {
   let isRecorded = false;
-  t.mock.method(Server.prototype, 'exchange', async (_, body) => {
+  t.mock.method(Server.prototype, 'exchange', async () => {
     await sleep(0);
-    if (body.includes('evidence')) return { status: 400, text: '' };
     isRecorded = true;
-    return { status: 200, text: '{"revision": "AQ", "effects": ["EFFECT_APPLIED"]}' };
+    return { status: 200, text: '{"revision": "AQ", "is_final": true}' };
   });
   const consentd = new client.Consentd('http://127.0.0.1');
-  const rejected = assert.rejects(
-    consentd.recordForm('anna', { ads: false }, form), /; the form's opt-outs are recorded$/);
+  const recorded = consentd.recordForm('anna', { ads: false }, form);
   await consentd.close();
   assert.ok(isRecorded);
-  await rejected;
+  await recorded;
 });
 
 test('names from requests do not fill the log', async (t) => {

@@ -1,13 +1,13 @@
 // Delivers an outbox's forms. All clients share the design: see client/README.md.
 'use strict';
 
-const { decode, probeChoice, recordForm } = require('./form.js');
+const { decode, recordForm } = require('./form.js');
 
 /** @typedef {import('./consentd').StoredForm} StoredForm */
 
 /** One pass over an outbox. */
 class Delivery {
-  #write;
+  #writer;
   #held;
   #done = new Set();
   #queued = new Set(); // people with an earlier form that isn't done
@@ -16,12 +16,12 @@ class Delivery {
   #probed = new Map();
 
   /**
-   * @param {import('./form.js').Write} write
+   * @param {import('./form.js').Writer} writer
    * @param {Map<string, [string, boolean][]>} held the queued rows whose opt-outs are acknowledged.
    *   Each maps to the choices that must pass a probe before the row is sent again.
    */
-  constructor(write, held) {
-    this.#write = write;
+  constructor(writer, held) {
+    this.#writer = writer;
     this.#held = held;
   }
 
@@ -73,17 +73,21 @@ class Delivery {
         choices = noes;
       }
 
-      await recordForm(this.#write, subject, Object.fromEntries(choices), {
+      await recordForm(this.#writer, subject, Object.fromEntries(choices), {
         reference: `forms/${id}`, source: form.source, method: form.method,
         submittedAt: new Date(Number(millis)), noticeVersion: form.notice_version,
       });
     } catch (error) {
       console.warn(`consentd: form ${id}: ${error.message}`);
-      isUnknown = ['UNKNOWN_PERMISSION', 'UNCOVERED'].includes(error.reason);
-      if (isUnknown || error.mustRetry !== false) this.#queued.add(subject);
+      const mustRetry = error.mustRetry !== false;
+
+      // A final UNCOVERED is about a placeholder id, which no change of the policy can fix.
+      const { reason } = error;
+      isUnknown = reason === 'UNKNOWN_PERMISSION' || (reason === 'UNCOVERED' && mustRetry);
+      if (isUnknown || mustRetry) this.#queued.add(subject);
 
       const isAcknowledged = isUnknown || error.optOutsRecorded;
-      if (!isAcknowledged) return;
+      if (mustRetry && !isAcknowledged) return;
     }
 
     if (this.#queued.has(subject)) {
@@ -116,7 +120,7 @@ class Delivery {
   /** @type {(row: StoredForm, permission: string, yes: boolean) => Promise<boolean>} */
   async #probe({ id }, permission, yes) {
     try {
-      await probeChoice(this.#write, permission, yes);
+      await this.#writer.probe(permission, yes);
       return true;
     } catch ({ message }) {
       console.warn(`consentd: forms with ${permission} stay queued, such as ${id}: ${message}`);

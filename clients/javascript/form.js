@@ -1,31 +1,31 @@
-// Records submitted forms, directly or from an outbox. A form's opt-outs are recorded even if the
-// rest of it is rejected.
+// Records submitted forms with /v1/forms, which keeps their opt-outs even if it rejects the rest,
+// and encodes them for an outbox.
 'use strict';
 
 const { inspect, types } = process.getBuiltinModule('node:util');
-const { checkOptions, checkPlain, idOf, permissionPattern } = require('./checks.js');
-const { ConsentdError, isOutage } = require('./replies.js');
+const { checkOptions, checkPlain, idOf } = require('./checks.js');
+const { ConsentdError, outcomeOf, warnings } = require('./replies.js');
 
-// A retry fails again for these reasons. After FUTURE_TIME, it could undo a later opt-out.
-const permanentReasons = [
-  'NO_EFFECT', 'INVALID_ARGUMENT', 'UNKNOWN_PERMISSION', 'HISTORY_TOO_LONG', 'TOO_MANY_NAMES',
-  'MESSAGE_TOO_LARGE', 'FUTURE_TIME'];
-// In these states the server still accepts opt-outs, so a retry would only delay them.
-const notRetried = ['STORAGE_FULL', 'RESTORING'];
+// The problems of an opt-out, which don't fail a form, and their warnings.
+const optOutProblems = new Map([
+  ['CHOICE_PROBLEM_LATER_CONSENT', warnings.laterConsent],
+  ['CHOICE_PROBLEM_RETRACTED', warnings.retracted],
+  ['CHOICE_PROBLEM_OTHER_BASIS', '']]);
 const methods = ['web_form', 'app', 'email', 'sms', 'phone', 'paper', 'in_person', 'banner'];
 const optionNames = ['reference', 'source', 'method', 'submittedAt', 'noticeVersion'];
-const maxClockSkew = 5 * 60_000; // milliseconds
+const permissionPattern = /^[a-z0-9_.-]{1,64}(\/[a-z0-9_.-]{1,64})?$/;
 const maxBytes = 256; // the server's limit for ids and sources
+const maxReferenceBytes = 512;
 const defaults = { source: 'settings', method: 'web_form' };
 
 /**
  * @typedef {import('./consentd').Form} Form
  * @typedef {import('./consentd').StoredForm} StoredForm
- * @typedef {{subject: string, kind: string, scope: {permissions: string[]}, occurred_at: Date}}
- *   Event
- * @typedef {<T>(events: Event[], read: (response: any) => T,
- *   options: {compare?: boolean, validateOnly?: boolean, notRetried?: string[]})
- *   => Promise<T>} Write
+ * @typedef {object} Writer The client's calls for forms.
+ * @property {(request: object) => Promise<void>} send posts a request to /v1/forms
+ * @property {(permission: string, yes: boolean) => Promise<void>} probe validates a choice against
+ *   the policy, and records nothing
+ * @property {(message: string) => void} warn
  */
 
 /** A form wasn't fully recorded, or one of its consents has no effect. */
@@ -33,187 +33,116 @@ class FormError extends ConsentdError {
   /**
    * @param {string} message
    * @param {string} reason
-   * @param {{optOutsRecorded?: boolean, cause?: unknown}} options
+   * @param {{optOutsRecorded?: boolean, mustRetry?: boolean, cause?: unknown}} options
    */
   constructor(message, reason = '', options = {}) {
     super(message, reason, options);
     this.name = 'FormError';
     this.optOutsRecorded = options.optOutsRecorded ?? false;
-    this.mustRetry = !(this.optOutsRecorded && permanentReasons.includes(reason));
+    this.mustRetry = options.mustRetry ?? true;
   }
 }
 
 /**
- * Writes the whole form, or only its opt-outs if it is rejected.
- * @param {Write} write
+ * @param {Writer} writer
  * @param {unknown} subject
  * @param {Record<string, boolean>} choices
  * @param {Form} form
  */
-async function recordForm(write, subject, choices, form) {
+async function recordForm(writer, subject, choices, form) {
   const hasNo = Object.values(choices ?? {}).includes(false);
-  const failure = (cause, optOutsRecorded) => formError(cause, hasNo, optOutsRecorded);
 
-  let events;
+  let request;
   try {
-    events = eventsOf(subject, choices, form?.submittedAt);
+    checkPlain('choices', choices);
+    if (Object.keys(choices).length === 0) return;
+    request = requestOf(subject, choices, form?.submittedAt);
   } catch (error) {
-    throw failure(error, false);
-  }
-  if (events.length === 0) return;
-
-  let ineffective;
-  try {
-    ineffective = await writeForm(write, events, form);
-  } catch (error) {
-    if (error.reason === 'UNCOVERED') throw failure(error, false); // the intended name is allowed
-    if (error[isOutage]) throw failure(error, !hasNo);
-
-    const unrecorded = await writeRefusals(write, events.filter((event) => !isConsent(event)));
-    throw unrecorded ? failure(unrecorded, false) : failure(error, true);
+    throw formError(error, hasNo, { optOutsRecorded: false, mustRetry: true });
   }
 
-  if (ineffective.length > 0) {
-    const message = `the consent has no effect: ${ineffective.join(', ')}`;
-    throw failure(new ConsentdError(message, 'NO_EFFECT'), true);
+  // Evidence that the server can't decode would take the opt-outs with it. Without evidence, the
+  // server records them, and rejects the rest.
+  let evidenceError;
+  try {
+    request.evidence = evidenceOf(form);
+  } catch (error) {
+    evidenceError = error;
+  }
+
+  try {
+    await writer.send(request);
+  } catch (error) {
+    const outcome = error[outcomeOf] ?? {};
+    const isFinal = outcome.is_final === true;
+
+    const problems = (outcome.ineffective ?? []).map(({ problem }) => problem);
+    for (const [problem, warning] of optOutProblems) {
+      if (warning && problems.includes(problem)) writer.warn(warning);
+    }
+    const areConsentsInEffect =
+      problems.length > 0 && problems.every((problem) => optOutProblems.has(problem));
+    if (error.reason === 'NO_EFFECT' && isFinal && areConsentsInEffect) return;
+
+    let cause = evidenceError && isFinal ? evidenceError : error;
+    if (error.reason === 'UNKNOWN_PATH') {
+      cause = new ConsentdError('the server has no /v1/forms: upgrade the sidecar and the ' +
+        'replicas to 0.13.0 or later, or correct the URL', error.reason);
+    }
+
+    const optOutsRecorded = outcome.opt_outs_recorded === true || !hasNo;
+    throw formError(cause, hasNo, { optOutsRecorded, mustRetry: !isFinal });
   }
 }
 
 /**
- * Validates a choice against the policy, and records nothing.
- * @type {(write: Write, permission: string, yes: boolean) => Promise<void>}
- */
-async function probeChoice(write, permission, yes) {
-  const events = eventsOf('outbox-probe', { [permission]: yes }, new Date());
-  await write(events, () => {}, { validateOnly: true, notRetried });
-}
-
-/**
- * Returns an event without evidence for each choice, sorted by permission.
+ * Returns the request without its evidence. Its errors quote nothing that may be an id.
  * @param {any} subject
  * @param {Record<string, unknown>} choices
  * @param {unknown} submittedAt
- * @returns {Event[]}
+ * @returns {Record<string, unknown>}
  */
-function eventsOf(subject, choices, submittedAt) {
-  checkPlain('choices', choices);
-  const permissions = Object.keys(choices).sort();
-  if (permissions.length === 0) return [];
-
+function requestOf(subject, choices, submittedAt) {
   const id = subject && idOf(subject.toJSON?.() ?? subject);
-  if (!id || typeof id !== 'string') throw invalid('subject', subject, "the person's id");
+  if (!id || typeof id !== 'string') {
+    throw new TypeError("invalid subject: must be the person's id");
+  }
   if (!types.isDate(submittedAt) || Number.isNaN(submittedAt.getTime())) {
-    throw invalid('submittedAt', submittedAt, 'a valid Date');
+    throw new TypeError('invalid submittedAt: must be a valid Date');
   }
 
-  return permissions.map((permission) => {
+  const [granted, refused] = [[], []];
+  for (const permission of Object.keys(choices).sort()) {
     const choice = choices[permission];
     if (typeof choice !== 'boolean') {
       throw invalid(`choice for ${permission}`, choice, 'true or false');
     }
-    return {
-      subject: id, kind: choice ? 'EVENT_KIND_GRANTED' : 'EVENT_KIND_REFUSED',
-      scope: { permissions: [permission] }, occurred_at: new Date(submittedAt),
-    };
-  });
-}
-
-/**
- * Writes all events with the form's evidence, and returns why consents have no effect.
- * @param {Write} write
- * @param {Event[]} events
- * @param {Form} form
- * @returns {Promise<string[]>}
- */
-async function writeForm(write, events, form) {
-  const evidence = evidenceOf(form);
-  const hasYes = events.some(isConsent);
-
-  // The server would date the consent by its arrival, so a retry could undo a later opt-out.
-  if (hasYes && form.submittedAt.getTime() > Date.now() + maxClockSkew) {
-    throw new ConsentdError(`submittedAt ${form.submittedAt.toISOString()} is in the future: ` +
-      'check the time zone and the clock', 'FUTURE_TIME');
+    // The server rejects "?" as a name, and still records the other opt-outs.
+    (choice ? granted : refused).push(isText(permission, maxBytes) ? permission : '?');
   }
-
-  return write(
-    events.map((event) => ({ ...event, evidence })),
-    (response) => ineffectiveConsents(events, response), { compare: hasYes, notRetried });
-}
-
-/**
- * Writes each refusal alone, so that an invalid name doesn't stop the others.
- * @param {Write} write
- * @param {Event[]} refusals
- * @returns {Promise<ConsentdError | undefined>}
- */
-async function writeRefusals(write, refusals) {
-  const errors = [];
-  for (const refusal of refusals) {
-    try {
-      await write([refusal], () => {}, { notRetried });
-    } catch (error) {
-      errors.push(error);
-      if (error[isOutage]) break;
-    }
-  }
-
-  // UNCOVERED must not hide a failed write, because an outbox takes it as an acknowledgement.
-  return errors.find(({ reason }) => reason !== 'UNCOVERED') ?? errors[0];
+  return { subject: id, granted, refused, submitted_at: submittedAt };
 }
 
 /** @param {Form} form */
 function evidenceOf(form) {
   checkOptions('the form', form, optionNames);
-  const { reference, source, method, noticeVersion } = form;
+  const { reference, source, method } = form;
+  const noticeVersion = form.noticeVersion ?? 0;
 
-  for (const [name, value] of Object.entries({ reference, source })) {
-    if (typeof value !== 'string' || !value) throw invalid(name, value, 'a non-empty string');
-  }
+  checkText('reference', reference, 1, maxReferenceBytes);
+  checkText('source', source, 1);
+  checkMethodAndNotice(method, noticeVersion);
+  return {
+    method: `METHOD_${method.toUpperCase()}`, source, reference, notice_version: noticeVersion,
+  };
+}
+
+/** @type {(method: string, noticeVersion: number) => void} */
+function checkMethodAndNotice(method, noticeVersion) {
   if (!methods.includes(method)) throw invalid('method', method, `one of ${methods.join(', ')}`);
-  if (!Number.isInteger(noticeVersion ?? 0)) {
-    throw invalid('noticeVersion', noticeVersion, 'an integer');
+  if (!Number.isInteger(noticeVersion) || noticeVersion < 0 || noticeVersion >= 2 ** 32) {
+    throw invalid('noticeVersion', noticeVersion, 'an unsigned 32-bit integer');
   }
-
-  const evidence = { method: `METHOD_${method.toUpperCase()}`, source, reference };
-  return noticeVersion ? { ...evidence, notice_version: noticeVersion } : evidence;
-}
-
-/**
- * Returns an explanation for each consent that has no effect.
- * @param {Event[]} events
- * @param {any} response
- * @returns {string[]}
- */
-function ineffectiveConsents(events, { effects, comparison }) {
-  // There are no answers if the caller lacks the check role.
-  const answers = comparison?.subjects?.[0]?.answers ?? [];
-
-  return events.flatMap((event, i) => {
-    const [permission] = event.scope.permissions;
-    const answer = answers.find((one) => one.permission === permission);
-    const why = isConsent(event) && whyIneffective(effects[i], answer);
-    return why ? [`${permission} ${why}`] : [];
-  });
-}
-
-/**
- * Returns why a consent has no effect, or an empty string if it has one.
- * @param {string} effect
- * @param {any} answer
- */
-function whyIneffective(effect, answer) {
-  const isSuperseded = effect === 'EFFECT_SUPERSEDED';
-  if (!answer) return isSuperseded ? 'is superseded by a later opt-out or erasure' : '';
-  if (answer.after.allowed === true) return '';
-
-  const reason = String(answer.after.reason).replace('REASON_', '');
-  const awaitsOptIn = answer.needs_confirmation === true;
-  return awaitsOptIn && !isSuperseded ? '' : `is still denied (${reason})`;
-}
-
-/** @param {Event} event */
-function isConsent(event) {
-  return event.kind === 'EVENT_KIND_GRANTED';
 }
 
 /**
@@ -228,14 +157,14 @@ function invalid(name, value, expected) {
 /**
  * @param {ConsentdError | TypeError} cause A TypeError is about an argument.
  * @param {boolean} hasNo
- * @param {boolean} optOutsRecorded
+ * @param {{optOutsRecorded: boolean, mustRetry: boolean}} flags
  */
-function formError(cause, hasNo, optOutsRecorded) {
+function formError(cause, hasNo, flags) {
   const reason = cause instanceof ConsentdError ? cause.reason : 'INVALID_ARGUMENT';
   let message = reason ? cause.message.replace(`${reason}: `, '') : cause.message;
-  const outcome = optOutsRecorded ? 'are recorded' : 'may not be in effect';
+  const outcome = flags.optOutsRecorded ? 'are recorded' : 'may not be in effect';
   if (hasNo) message += `; the form's opt-outs ${outcome}`;
-  return new FormError(message, reason, { optOutsRecorded, cause });
+  return new FormError(message, reason, { ...flags, cause });
 }
 
 /** @type {typeof import('./consentd').Consentd.encodeForm} */
@@ -248,10 +177,7 @@ function encodeForm(subject, choices, options, earlier) {
   checkText('source', source, 1);
   checkText('token', token, 0);
   let kept = checkedChoices(choices);
-  if (!methods.includes(method)) throw invalid('method', method, `one of ${methods.join(', ')}`);
-  if (!Number.isInteger(noticeVersion) || noticeVersion < 0 || noticeVersion >= 2 ** 32) {
-    throw invalid('noticeVersion', noticeVersion, 'an unsigned 32-bit integer');
-  }
+  checkMethodAndNotice(method, noticeVersion);
 
   for (const row of token ? earlier : []) {
     let old;
@@ -268,11 +194,16 @@ function encodeForm(subject, choices, options, earlier) {
   });
 }
 
-/** @type {(name: string, text: any, minBytes: number) => void} */
-function checkText(name, text, minBytes) {
-  if (!text?.isWellFormed?.() || text.length < minBytes || Buffer.byteLength(text) > maxBytes) {
-    throw new TypeError(`invalid ${name}: must be ${minBytes} to ${maxBytes} bytes of UTF-8`);
+/** @type {(name: string, text: any, min: number, max?: number) => void} */
+function checkText(name, text, min, max = maxBytes) {
+  if (!isText(text, max) || text.length < min) {
+    throw new TypeError(`invalid ${name}: must be ${min} to ${max} bytes of UTF-8`);
   }
+}
+
+/** @type {(text: any, max: number) => boolean} */
+function isText(text, max) {
+  return Boolean(text?.isWellFormed?.()) && Buffer.byteLength(text) <= max;
 }
 
 /**
@@ -310,4 +241,4 @@ function pendingChoices(forms) {
   return Object.fromEntries(forms.flatMap((row) => Object.entries(decode(row).choices)));
 }
 
-module.exports = { FormError, decode, encodeForm, pendingChoices, probeChoice, recordForm };
+module.exports = { FormError, decode, encodeForm, pendingChoices, recordForm };

@@ -656,10 +656,12 @@ class TestForm(unittest.IsolatedAsyncioTestCase):
 
     def test_error_survives_pickling(self) -> None:
         client = Canned(URL)
-        client.reply = Reply(200, body=json.dumps({
-            "revision": "AQ", "effects": ["EFFECT_SUPERSEDED"] * 3,
-            "comparison": {"subjects": [{"answers": [
-                {"permission": "news", "after": {"reason": "REASON_REFUSED"}}]}]}}).encode())
+        outcome = {
+            "@type": "type.googleapis.com/consent.v1.RecordFormResponse", "revision": "AQ",
+            "opt_outs_recorded": True, "is_final": True}
+        client.reply = Reply(400, body=json.dumps({
+            "code": 9, "message": "news is still denied",
+            "details": [{"reason": "NO_EFFECT"}, outcome]}).encode())
         with self.assertRaises(FormError) as raised:
             client.record_form("anna", {"ads": False, "news": True, "stats": True}, **self.FORM)
 
@@ -668,24 +670,33 @@ class TestForm(unittest.IsolatedAsyncioTestCase):
             (type(error), error.reason, error.opt_outs_recorded, error.must_retry),
             (FormError, "NO_EFFECT", True, False))
         self.assertEqual(
-            str(error),
-            "NO_EFFECT: the consent has no effect: news is still denied (REFUSED), stats is "
-            "superseded by a later opt-out or erasure; the form's opt-outs are recorded")
+            str(error), "NO_EFFECT: news is still denied; the form's opt-outs are recorded")
+
+    def test_errors_quote_no_id(self) -> None:
+        client: Any = Canned(URL)
+        for call in (
+            lambda: client.record_form({"ads": False}, "user-42", **self.FORM),
+            lambda: client.record_form("ads", "user-42", **self.FORM),
+            lambda: client.record_form(["user-42"], {"ads": False}, **self.FORM),
+            lambda: client.erase_at("user-42", self.FORM["submitted_at"]),
+            lambda: client.filter("ads", "user-42"),
+        ):
+            with self.assertRaises((ConsentdError, TypeError)) as raised:
+                call()
+            self.assertNotIn("user-42", str(raised.exception))
 
     async def test_cancelled_caller_loses_no_opt_out(self) -> None:
-        class Rejecting(AwaitedCanned):
+        class Restarting(AwaitedCanned):
             async def _exchange(self, request: Request) -> Reply:
-                if b"evidence" not in request.body:
-                    return await super()._exchange(request)
-                page.cancel()
-                await asyncio.sleep(0)
-                return Reply(400)
+                if page.cancel():
+                    return Reply(503)
+                self.replies += 1
+                return Reply(200, "", b'{"revision": "AQ", "is_final": true}')
 
-        with self.assertLogs("consentd", "ERROR"):
-            async with Rejecting(URL) as client:
-                page = asyncio.create_task(client.record_form("anna", {"ads": False}, **self.FORM))
-                with self.assertRaises(asyncio.CancelledError):
-                    await page
+        async with Restarting(URL) as client:
+            page = asyncio.create_task(client.record_form("anna", {"ads": False}, **self.FORM))
+            with self.assertRaises(asyncio.CancelledError):
+                await page
         self.assertEqual(client.replies, 1)
 
 

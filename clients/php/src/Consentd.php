@@ -28,6 +28,7 @@ final class Consentd implements ExtendedClient
     private int $working = 0; // the server that is asked until $firstAgain
     private float $firstAgain = 0;
     private int $usable = PHP_INT_MAX; // the servers after these belong to another cluster
+    private bool $isFencedByRead = false; // see liftFence()
     private readonly ?\Closure $onError;
     private readonly float $writeTimeout;
     private string $revision = ''; // session token: the minimum revision for reads
@@ -180,7 +181,7 @@ final class Consentd implements ExtendedClient
         foreach ($differences as $difference) {
             try {
                 if ($difference instanceof ConsentdError) {
-                    Log::unanswered(Names::withoutName($difference));
+                    Log::unanswered($difference);
                 } elseif ($this->onDifference !== null) {
                     ($this->onDifference)($difference);
                 }
@@ -369,17 +370,16 @@ final class Consentd implements ExtendedClient
         if ($choices === []) {
             return;
         }
-        (new Form($subject, $choices, $submittedAt))->record($this->write(...), [
-            'method' => $method, 'source' => $source, 'reference' => $reference,
-            'notice_version' => $noticeVersion,
-        ]);
+        $form = new Form(
+            $subject, $choices, $reference, $source, $method, $submittedAt, $noticeVersion);
+        $form->record($this->sendWrite(...), $this->warn(...));
     }
 
     /** @internal validates a choice against the policy, and records nothing */
     public function probeChoice(string $permission, bool $yes): void
     {
-        $form = new Form('outbox-probe', [$permission => $yes], new \DateTimeImmutable());
-        $form->validate($this->write(...));
+        $event = self::event('outbox-probe', $yes ? 'granted' : 'refused', [$permission]);
+        $this->write([$event], fn () => null, ['validate_only' => true], Form::NOT_RETRIED);
     }
 
     public function erase(mixed $subject, mixed ...$otherIds): void
@@ -424,29 +424,52 @@ final class Consentd implements ExtendedClient
     }
 
     /**
-     * Writes events under a new request id, and returns the response as decoded by $read.
+     * Writes events under a new request id, and passes the response to $read.
      *
+     * @param array{validate_only?: bool} $fields
      * @param list<string> $notRetried as in call()
      */
     private function write(
-        array $events, \Closure $read, bool $compare = false, array $notRetried = [],
-        bool $validateOnly = false,
-    ): mixed {
+        array $events, \Closure $read, array $fields = [], array $notRetried = [],
+    ): void {
         $stamp = sprintf('%012x', self::milliseconds()); // the id is a UUIDv7
         $id = substr_replace("{$stamp}7" . bin2hex(random_bytes(10)), '8', 16, 1);
         $id = vsprintf('%s%s-%s-%s-%s-%s%s%s', str_split(substr($id, 0, 32), 4));
-        $request = ['tenant' => $this->tenant, 'request_id' => $id, 'events' => $events];
-        if ($compare) {
-            $request['compare'] = true;
-        }
-        if ($validateOnly) {
-            $request['validate_only'] = true;
-        }
+
+        $this->sendWrite('/v1/events', ['request_id' => $id, 'events' => $events] + $fields,
+            fn (array $reply) => $read($this->recorded($reply, $events)), $notRetried);
+    }
+
+    /**
+     * Sends a write for the client's tenant, and makes later checks include it.
+     *
+     * @param list<string> $notRetried as in call()
+     */
+    private function sendWrite(
+        string $path, array $request, \Closure $read, array $notRetried,
+    ): void {
+        $decode = function (string $text) use ($read): void {
+            $reply = Reply::parse($text);
+            if ($reply['revision'] === '') {
+                throw new \UnexpectedValueException('nothing was recorded');
+            }
+            $this->noteWrite($reply);
+            $read($reply);
+        };
 
         $this->writes++; // a failed write may have been recorded too
-        return $this->call(
-            '/v1/events', [$request], fn (string $text) => $read($this->recorded($text, $events)),
-            self::now() + $this->writeTimeout, notRetried: $notRetried);
+        $this->call($path, [['tenant' => $this->tenant] + $request], $decode,
+            self::now() + $this->writeTimeout, notRetried: $notRetried, isWrite: true);
+    }
+
+    /** @param array{revision?: string, stamp?: string} $written */
+    private function noteWrite(array $written): void
+    {
+        $this->revision = Reply::newest($this->revision, $written['revision'] ?? '');
+        if (isset($written['stamp'])) { // a consent that follows this write has to be later
+            $stamp = (int) (new \DateTimeImmutable($written['stamp']))->format('Uv');
+            $this->behind = max(0, $stamp - self::milliseconds() + 1);
+        }
     }
 
     /**
@@ -491,17 +514,11 @@ final class Consentd implements ExtendedClient
         }
     }
 
-    /** Returns the decoded response to a write. */
-    private function recorded(string $text, array $events): array
+    /** Returns the response to a write, if it acknowledges all events under known names. */
+    private function recorded(array $reply, array $events): array
     {
-        $reply = Reply::parse($text);
-        if ($reply['revision'] === '' || count($reply['effects']) !== count($events)) {
+        if (count($reply['effects']) !== count($events)) {
             throw new \UnexpectedValueException('nothing was recorded');
-        }
-        $this->revision = Reply::newest($this->revision, $reply['revision']);
-        if (isset($reply['stamp'])) { // a consent that follows this write has to be later
-            $stamp = (int) (new \DateTimeImmutable($reply['stamp']))->format('Uv');
-            $this->behind = max(0, $stamp - self::milliseconds() + 1);
         }
         if ($reply['still_retracted'] ?? []) {
             $this->reportRetracted($events[0]['kind']);
@@ -512,8 +529,7 @@ final class Consentd implements ExtendedClient
             throw new ConsentdError("recorded, but $cause", 'UNCOVERED');
         }
         if ($reply['later_consents'] ?? []) {
-            $this->warn('a later consent overrides this event: if the person opted out '
-                . 'after it, record the opt-out again without occurred_at');
+            $this->warn(Form::LATER_CONSENT_WARNING);
         }
         return $reply;
     }
@@ -524,16 +540,18 @@ final class Consentd implements ExtendedClient
             $this->warn('the erasure has no effect, because it equals a retracted event: if it is '
                 . 'real, erase the id again with the current time');
         } else {
-            $this->warn('the opt-out has no effect, because it equals a retracted event: if it is '
-                . 'real, record it again with the same time and a new source');
+            $this->warn(Form::RETRACTED_WARNING);
         }
     }
 
     private function reportWarnings(array $event, array $reply): void
     {
         ['kind' => $kind, 'evidence' => $evidence] = $event + ['evidence' => []];
+        $ignored = array_unique(array_column($reply['ignored_consents'] ?? [], 'message'));
+        array_map($this->warn(...), $ignored);
+
         $isConsent = in_array($kind, ['EVENT_KIND_GRANTED', 'EVENT_KIND_CONFIRMED'], true);
-        if ($isConsent && in_array('EFFECT_SUPERSEDED', $reply['effects'], true)) {
+        if ($isConsent && in_array('EFFECT_SUPERSEDED', $reply['effects'], true) && !$ignored) {
             $this->warn('the consent has no effect, because an opt-out overrides it, or its '
                 . 'reference was used before: use a new reference for a new consent');
         }
@@ -577,10 +595,6 @@ final class Consentd implements ExtendedClient
             return $this->ask('/v1/check', fn (array $common) => [$question + $known + $common],
                 $read, $this->timeout, self::CHECK_ROUNDS, $fullyConsistent);
         } catch (ConsentdError $error) {
-            $isSwapped = fn (mixed $name): bool => Names::lookSwapped($subject, $name);
-            if (array_filter($permissions, $isSwapped) === $permissions) {
-                $error = Names::withoutName($error);
-            }
             $this->countUnanswered($error);
             throw $error;
         }
@@ -660,7 +674,7 @@ final class Consentd implements ExtendedClient
      */
     private function call(
         string $path, array $messages, \Closure $read, float $deadline, int $rounds = PHP_INT_MAX,
-        array $notRetried = [],
+        array $notRetried = [], bool $isWrite = false,
     ): mixed {
         $lines = array_map(json_encode(...), $messages);
         if (in_array(false, $lines, true)) {
@@ -685,7 +699,7 @@ final class Consentd implements ExtendedClient
                 if ($status === 200) {
                     try {
                         $result = Reply::read($text, fn () => $read($text, $began));
-                        $this->usable = PHP_INT_MAX;
+                        $this->liftFence($isWrite);
                         $this->working = $server;
                         return $result;
                     } catch (ConsentdError $error) {
@@ -695,6 +709,7 @@ final class Consentd implements ExtendedClient
                     }
                 } else {
                     $error = $status ? Reply::error($status, $text) : new ConsentdError($text);
+                    $this->noteWrite($error->outcome); // a rejected write may keep its opt-outs
                 }
 
                 if ($error->isUnavailable) {
@@ -702,6 +717,7 @@ final class Consentd implements ExtendedClient
                 }
                 if ($error->isOtherCluster) {
                     $this->usable = $server + 1;
+                    $this->isFencedByRead = $this->isFencedByRead || !$isWrite;
                 }
 
                 // Authentication errors fail over too, because fallbacks have separate tokens.
@@ -722,6 +738,18 @@ final class Consentd implements ExtendedClient
             }
             usleep((int) ($pause * 1e6));
             $pause = min(1, random_int(100, 200) / 100 * max(2 * $pause, 0.01));
+        }
+    }
+
+    /**
+     * Uses the fallbacks again after a success. A sidecar that reports lost writes fails only
+     * reads, so a write doesn't show that it has recovered.
+     */
+    private function liftFence(bool $isWrite): void
+    {
+        if (!$isWrite || !$this->isFencedByRead) {
+            $this->usable = PHP_INT_MAX;
+            $this->isFencedByRead = false;
         }
     }
 

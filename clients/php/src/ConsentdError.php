@@ -13,8 +13,14 @@ class ConsentdError extends \RuntimeException
     /** @internal the server sent UNAVAILABLE without keep_connection */
     public bool $isUnavailable = false;
 
-    /** @internal the sidecar's replicas have become another cluster */
+    /** @internal the sidecar's replicas lack writes that it has seen */
     public bool $isOtherCluster = false;
+
+    /**
+     * @internal what a failed write has recorded, as a form's response
+     * @var array<string, mixed>
+     */
+    public array $outcome = [];
 
     /**
      * @param string $reason one of docs/errors.md, or empty if consentd gave none

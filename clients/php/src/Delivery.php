@@ -86,13 +86,17 @@ final class Delivery
                 $form['submitted_at'], $form['notice_version']);
         } catch (ConsentdError $error) {
             error_log("consentd: form $id: {$error->getMessage()}");
-            $isUnknown = in_array($error->reason, ['UNKNOWN_PERMISSION', 'UNCOVERED'], true);
-            if ($isUnknown || !$error instanceof FormError || $error->mustRetry) {
+            $mustRetry = !$error instanceof FormError || $error->mustRetry;
+
+            // A final UNCOVERED is about a placeholder id, which no change of the policy can fix.
+            $isUnknown = $error->reason === 'UNKNOWN_PERMISSION'
+                || $error->reason === 'UNCOVERED' && $mustRetry;
+            if ($isUnknown || $mustRetry) {
                 $this->queued[$subject] = true;
             }
 
             $isAcknowledged = $isUnknown || $error instanceof FormError && $error->optOutsRecorded;
-            if (!$isAcknowledged) {
+            if ($mustRetry && !$isAcknowledged) {
                 return;
             }
         }

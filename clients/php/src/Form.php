@@ -5,222 +5,188 @@ declare(strict_types=1);
 namespace Consentd;
 
 /**
- * Records a submitted form. Its opt-outs are recorded even if the rest of it is rejected.
+ * Records a submitted form with /v1/forms, which keeps its opt-outs even if it rejects the rest.
  *
  * @internal
  */
 final class Form
 {
-    /** In these states the server still accepts opt-outs, so a retry would only delay them. */
-    private const NOT_RETRIED = ['STORAGE_FULL', 'RESTORING'];
-    public const METHODS = [
+    /** In these states the server has recorded the opt-outs, and a retry would delay other forms. */
+    public const NOT_RETRIED = ['STORAGE_FULL', 'RESTORING'];
+    public const LATER_CONSENT_WARNING = 'a later consent overrides this event: if the person '
+        . 'opted out after it, record the opt-out again without occurred_at';
+    public const RETRACTED_WARNING = 'the opt-out has no effect, because it equals a retracted '
+        . 'event: if it is real, record it again with the same time and a new source';
+
+    /** The problems of an opt-out, which don't fail a form, and their warnings */
+    private const OPT_OUT_PROBLEMS = [
+        'CHOICE_PROBLEM_LATER_CONSENT' => self::LATER_CONSENT_WARNING,
+        'CHOICE_PROBLEM_RETRACTED' => self::RETRACTED_WARNING,
+        'CHOICE_PROBLEM_OTHER_BASIS' => '',
+    ];
+    private const METHODS = [
         'web_form', 'app', 'email', 'sms', 'phone', 'paper', 'in_person', 'banner',
     ];
-    private const MAX_CLOCK_SKEW = 300; // seconds
+    private const MAX_TEXT_BYTES = 512; // the server's limit for a reference, the longest string
 
     private readonly bool $hasNo;
 
-    /** @var non-empty-list<array<string, mixed>> one for each choice, without evidence */
-    private readonly array $events;
+    /** @var array<string, mixed> */
+    private array $request;
+
+    /** Why the request has no evidence */
+    private ?ConsentdError $evidenceError = null;
 
     /** @throws FormError if not even the opt-outs can be sent */
     public function __construct(
-        mixed $subject, private readonly mixed $choices, private readonly mixed $submittedAt,
+        mixed $subject, mixed $choices, mixed $reference, mixed $source, mixed $method,
+        mixed $submittedAt, mixed $noticeVersion,
     ) {
         $this->hasNo = is_array($choices) && in_array(false, $choices, true);
         try {
-            $this->events = self::eventsOf($subject, $choices, $submittedAt);
+            $this->request = self::requestOf($subject, $choices, $submittedAt);
         } catch (ConsentdError $error) {
-            throw $this->failure($error, optOutsRecorded: false);
+            throw $this->failure($error, optOutsRecorded: false, mustRetry: true);
+        }
+
+        // Evidence that the server can't decode would take the opt-outs with it. Without evidence,
+        // the server records them, and rejects the rest.
+        try {
+            $this->request['evidence'] = self::evidenceOf(
+                $reference, $source, $method, $noticeVersion ?? 0);
+        } catch (ConsentdError $error) {
+            $this->evidenceError = $error;
         }
     }
 
     /**
-     * Writes the whole form, or only its opt-outs if it is rejected.
-     *
-     * @param \Closure $write Consentd::write
-     * @param array{method: mixed, source: mixed, reference: mixed, notice_version: mixed} $evidence
+     * @param \Closure $send Consentd::sendWrite
+     * @param \Closure(string): void $warn
      * @throws FormError
      */
-    public function record(\Closure $write, array $evidence): void
+    public function record(\Closure $send, \Closure $warn): void
     {
         try {
-            $ineffective = $this->writeForm($write, $evidence);
+            $send('/v1/forms', $this->request, self::requireFinal(...), self::NOT_RETRIED);
         } catch (ConsentdError $error) {
-            if ($error->reason === 'UNCOVERED') { // the intended permission is still allowed
-                throw $this->failure($error, optOutsRecorded: false);
-            }
-            if ($error->isOutage) {
-                throw $this->failure($error, optOutsRecorded: !$this->hasNo);
+            $isFinal = ($error->outcome['is_final'] ?? false) === true;
+
+            $problems = array_flip(array_column($error->outcome['ineffective'] ?? [], 'problem'));
+            array_map($warn, array_filter(array_intersect_key(self::OPT_OUT_PROBLEMS, $problems)));
+            $areConsentsInEffect = $problems && !array_diff_key($problems, self::OPT_OUT_PROBLEMS);
+            if ($error->reason === 'NO_EFFECT' && $isFinal && $areConsentsInEffect) {
+                return;
             }
 
-            $this->writeRefusals($write);
-            throw $this->failure($error, optOutsRecorded: true);
-        }
+            $cause = $isFinal ? $this->evidenceError ?? $error : $error;
+            if ($error->reason === 'UNKNOWN_PATH') {
+                $message = 'the server has no /v1/forms: upgrade the sidecar and the replicas to '
+                    . '0.13.0 or later, or correct the URL';
+                $cause = new ConsentdError($message, $error->reason, $error->getCode());
+            }
 
-        if ($ineffective !== []) {
-            $message = 'the consent has no effect: ' . implode(', ', $ineffective);
-            throw $this->failure(new ConsentdError($message, 'NO_EFFECT'), optOutsRecorded: true);
+            $isRecorded = ($error->outcome['opt_outs_recorded'] ?? false) === true || !$this->hasNo;
+            throw $this->failure($cause, $isRecorded, mustRetry: !$isFinal);
         }
     }
 
-    /** Validates the choices against the policy, and records nothing. */
-    public function validate(\Closure $write): void
+    private static function requireFinal(array $response): void
     {
-        $write($this->events, fn () => null, notRetried: self::NOT_RETRIED, validateOnly: true);
+        if ($response['is_final'] !== true) {
+            throw new \UnexpectedValueException("the form wasn't recorded");
+        }
     }
 
-    /** @return list<array<string, mixed>> sorted by permission */
-    private static function eventsOf(mixed $subject, mixed $choices, mixed $submittedAt): array
+    /**
+     * Returns the request without its evidence. Its errors quote nothing that may be an id.
+     *
+     * @return array<string, mixed>
+     */
+    private static function requestOf(mixed $subject, mixed $choices, mixed $submittedAt): array
     {
         try {
             $id = Ids::subjectOf($subject);
         } catch (\TypeError) {
-            throw self::invalid('subject', $subject, 'a string or an integer');
+            throw self::invalidArgument('subject', 'a string or an integer');
         }
         if (!is_array($choices)) {
-            throw self::invalid('choices', $choices, 'an array');
+            throw self::invalidArgument('choices', 'an array');
         }
 
-        $occurredAt = self::inUtc('submittedAt', $submittedAt);
+        $request = [
+            'subject' => $id, 'granted' => [], 'refused' => [],
+            'submitted_at' => self::inUtc('submittedAt', $submittedAt),
+        ];
         ksort($choices, SORT_STRING);
-
-        $events = [];
         foreach ($choices as $permission => $choice) {
             if (!is_bool($choice)) {
                 throw self::invalid("choice for $permission", $choice, 'true or false');
             }
-            $events[] = [
-                'subject' => $id, 'kind' => $choice ? 'EVENT_KIND_GRANTED' : 'EVENT_KIND_REFUSED',
-                'scope' => ['permissions' => [(string) $permission]], 'occurred_at' => $occurredAt,
-            ];
+            // The server rejects "?" as a name, and still records the other opt-outs.
+            $name = self::isText((string) $permission) ? (string) $permission : '?';
+            $request[$choice ? 'granted' : 'refused'][] = $name;
         }
-        return $events;
-    }
-
-    /** @return list<string> why consents have no effect */
-    private function writeForm(\Closure $write, array $given): array
-    {
-        $evidence = self::evidenceOf($given);
-        $hasYes = in_array(true, $this->choices, true);
-
-        // The server would date the consent by its arrival, so a retry could undo a later opt-out.
-        if ($hasYes && $this->submittedAt->getTimestamp() > time() + self::MAX_CLOCK_SKEW) {
-            throw new ConsentdError("submittedAt {$this->events[0]['occurred_at']} is in the "
-                . 'future: check the time zone and the clock', 'FUTURE_TIME');
-        }
-
-        $events = array_map(fn (array $event) => $event + ['evidence' => $evidence], $this->events);
-        return $write(
-            $events, $this->ineffectiveConsents(...), compare: $hasYes,
-            notRetried: self::NOT_RETRIED);
-    }
-
-    /**
-     * Writes each refusal alone, so that an invalid name doesn't stop the others. It throws
-     * UNCOVERED only if no write failed, because an outbox takes it as an acknowledgement.
-     */
-    private function writeRefusals(\Closure $write): void
-    {
-        $cause = null;
-        $refusals = array_filter($this->events, fn (array $event) => !self::isConsent($event));
-        foreach ($refusals as $refusal) {
-            try {
-                $write([$refusal], fn () => null, notRetried: self::NOT_RETRIED);
-            } catch (ConsentdError $error) {
-                if ($cause === null || $cause->reason === 'UNCOVERED') {
-                    $cause = $error;
-                }
-                if ($error->isOutage) {
-                    break;
-                }
-            }
-        }
-
-        if ($cause !== null) {
-            throw $this->failure($cause, optOutsRecorded: false);
-        }
+        return $request;
     }
 
     /** @return array<string, string|int> */
-    private static function evidenceOf(array $given): array
-    {
-        foreach (['reference', 'source'] as $name) {
-            if (!is_string($given[$name]) || preg_match('/./su', $given[$name]) !== 1) {
-                throw self::invalid($name, $given[$name], 'a non-empty UTF-8 string');
+    private static function evidenceOf(
+        mixed $reference, mixed $source, mixed $method, mixed $noticeVersion,
+    ): array {
+        $texts = ['source' => $source, 'reference' => $reference];
+        foreach ($texts as $name => $text) {
+            if (!self::isText($text)) {
+                throw self::invalidArgument(
+                    $name, 'a string of up to ' . self::MAX_TEXT_BYTES . ' bytes of UTF-8');
             }
         }
-        if (!in_array($given['method'], self::METHODS, true)) {
-            $expected = 'one of ' . implode(', ', self::METHODS);
-            throw self::invalid('method', $given['method'], $expected);
-        }
-        if (!is_int($given['notice_version'] ?? 0)) {
-            throw self::invalid('noticeVersion', $given['notice_version'], 'an integer');
-        }
 
-        if (!$given['notice_version']) {
-            unset($given['notice_version']);
-        }
-        return ['method' => 'METHOD_' . strtoupper($given['method'])] + $given;
+        self::checkMethodAndNotice($method, $noticeVersion);
+        return $texts
+            + ['method' => 'METHOD_' . strtoupper($method), 'notice_version' => $noticeVersion];
     }
 
-    /** @return list<string> an explanation for each consent that has no effect */
-    private function ineffectiveConsents(array $response): array
+    public static function checkMethodAndNotice(mixed $method, mixed $noticeVersion): void
     {
-        // There are no answers if the caller lacks the check role.
-        $answers = $response['comparison']['subjects'][0]['answers'] ?? [];
-        $answers = array_column($answers, null, 'permission');
-
-        $explanations = [];
-        foreach (array_filter($this->events, self::isConsent(...)) as $i => $event) {
-            [$permission] = $event['scope']['permissions'];
-            $why = self::whyIneffective($response['effects'][$i], $answers[$permission] ?? null);
-            if ($why !== '') {
-                $explanations[] = "$permission $why";
-            }
+        if (!in_array($method, self::METHODS, true)) {
+            throw self::invalid('method', $method, 'one of ' . implode(', ', self::METHODS));
         }
-        return $explanations;
+        if (!is_int($noticeVersion) || $noticeVersion < 0 || $noticeVersion >= 2 ** 32) {
+            throw self::invalid('noticeVersion', $noticeVersion, 'an unsigned 32-bit integer');
+        }
     }
 
-    /** Returns why a consent has no effect, or an empty string if it has one. */
-    private static function whyIneffective(string|int $effect, ?array $answer): string
+    /** Returns whether a value can be sent as a string without making the request undecodable. */
+    private static function isText(mixed $value): bool
     {
-        $isSuperseded = $effect === 'EFFECT_SUPERSEDED';
-        if ($answer === null) {
-            return $isSuperseded ? 'is superseded by a later opt-out or erasure' : '';
-        }
-        if (($answer['after']['allowed'] ?? false) === true) {
-            return '';
-        }
-
-        $reason = str_replace('REASON_', '', (string) $answer['after']['reason']);
-        $awaitsOptIn = ($answer['needs_confirmation'] ?? false) === true;
-        return $awaitsOptIn && !$isSuperseded ? '' : "is still denied ($reason)";
-    }
-
-    private static function isConsent(array $event): bool
-    {
-        return $event['kind'] === 'EVENT_KIND_GRANTED';
+        return is_string($value) && strlen($value) <= self::MAX_TEXT_BYTES
+            && preg_match('//u', $value) === 1;
     }
 
     public static function invalid(string $name, mixed $value, string $expected): ConsentdError
     {
         $shown = is_scalar($value) ? var_export($value, true) : get_debug_type($value);
-        return new ConsentdError("invalid $name $shown: must be $expected", 'INVALID_ARGUMENT');
+        return self::invalidArgument("$name $shown", $expected);
+    }
+
+    private static function invalidArgument(string $what, string $expected): ConsentdError
+    {
+        return new ConsentdError("invalid $what: must be $expected", 'INVALID_ARGUMENT');
     }
 
     /** Returns the time in the argument $name in the format of the API. */
     public static function inUtc(string $name, mixed $time): string
     {
         if (!$time instanceof \DateTimeInterface) {
-            throw self::invalid($name, $time, 'a DateTimeInterface');
+            throw self::invalidArgument($name, 'a DateTimeInterface');
         }
         return \DateTimeImmutable::createFromInterface($time)
             ->setTimezone(new \DateTimeZone('UTC'))->format('Y-m-d\TH:i:s.u\Z');
     }
 
-    private function failure(ConsentdError $cause, bool $optOutsRecorded): FormError
-    {
+    private function failure(
+        ConsentdError $cause, bool $optOutsRecorded, bool $mustRetry,
+    ): FormError {
         $prefix = $cause->reason === '' ? '' : "$cause->reason: ";
         $message = substr($cause->getMessage(), strlen($prefix));
         if ($this->hasNo) {
@@ -228,6 +194,7 @@ final class Form
                 ? "; the form's opt-outs are recorded"
                 : "; the form's opt-outs may not be in effect";
         }
-        return new FormError($message, $cause->reason, $cause->getCode(), $optOutsRecorded);
+        return new FormError(
+            $message, $cause->reason, $cause->getCode(), $optOutsRecorded, $mustRetry);
     }
 }

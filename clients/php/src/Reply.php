@@ -12,6 +12,7 @@ namespace Consentd;
 final class Reply
 {
     private const UNAVAILABLE = 14; // a gRPC code
+    private const FORM_RESPONSE = 'type.googleapis.com/consent.v1.RecordFormResponse';
 
     /** Decodes a response with $read, and converts its failures to ConsentdError. */
     public static function read(string $text, \Closure $read): mixed
@@ -197,6 +198,8 @@ final class Reply
         $error = new ConsentdError($status['message'], $reason, $status['code'] ?? 0);
         $error->isUnavailable = $error->getCode() === self::UNAVAILABLE && !$isHealthy;
         $error->isOtherCluster = array_column($metadata, 'other_cluster') !== [];
+        $error->outcome = array_column($status['details'], null, '@type')[self::FORM_RESPONSE]
+            ?? ['revision' => array_column($metadata, 'revision')[0] ?? ''];
         return $error;
     }
 }

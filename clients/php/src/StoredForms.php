@@ -16,6 +16,7 @@ final class StoredForms
     private const DEFAULTS = [
         'source' => 'settings', 'method' => 'web_form', 'notice_version' => 0, 'token' => '',
     ];
+    private const PERMISSION = '~^[a-z0-9_.-]{1,64}(/[a-z0-9_.-]{1,64})?$~D';
     private const MAX_BYTES = 256; // the server's limit for ids and sources
 
     /**
@@ -36,12 +37,7 @@ final class StoredForms
         self::checkText('source', $source, minBytes: 1);
         self::checkText('token', $token, minBytes: 0);
         $choices = self::checkedChoices($choices);
-        if (!in_array($method, Form::METHODS, true)) {
-            throw Form::invalid('method', $method, 'one of ' . implode(', ', Form::METHODS));
-        }
-        if ($noticeVersion < 0 || $noticeVersion >= 2 ** 32) {
-            throw Form::invalid('noticeVersion', $noticeVersion, 'an unsigned 32-bit integer');
-        }
+        Form::checkMethodAndNotice($method, $noticeVersion);
 
         foreach ($earlier as $row) {
             try {
@@ -132,7 +128,7 @@ final class StoredForms
         $checked = [];
         foreach ($choices as $name => $choice) {
             $permission = $choice === false ? strtolower((string) $name) : $name;
-            if (!Names::isValid((string) $permission)) {
+            if (preg_match(self::PERMISSION, (string) $permission) !== 1) {
                 throw Form::invalid(
                     'permission', $permission, 'a lowercase name, such as newsletter/email');
             }

@@ -8,7 +8,6 @@ from typing import Any
 from ._calls import AnySignals, Ids, Subject, known_of
 from ._client import Client, RareLog, log, run, to_fields
 from ._ids import id_of
-from ._names import without_name
 from ._replies import ConsentdError, read_comparisons
 
 _WAITING = 10_000
@@ -93,7 +92,7 @@ def _send(client: ComparingClient, comparisons: Comparisons) -> None:
             continue
         for result in results:
             if isinstance(result, ConsentdError):
-                comparisons.fail(0, without_name(result))  # the server has counted it
+                comparisons.fail(0, result)  # the server has counted it
                 continue
             client.compared[result.permission, result.own, result.reason] += 1
             if result.reason and client._on_difference:

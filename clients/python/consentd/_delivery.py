@@ -74,14 +74,17 @@ class _Delivery:
                 notice_version=form["notice_version"])
         except ConsentdError as error:
             log.warning("form %s: %s", form_id, error)
-            if error.reason in ("UNKNOWN_PERMISSION", "UNCOVERED"):  # the opt-outs are acknowledged
+            must_retry = not isinstance(error, FormError) or error.must_retry
+
+            # After these errors, the opt-outs are acknowledged. A final UNCOVERED is about a
+            # placeholder id, which no change of the policy can fix.
+            if error.reason == "UNKNOWN_PERMISSION" or (error.reason == "UNCOVERED" and must_retry):
                 self._queued.add(subject)
                 suspects = choices
-            elif not isinstance(error, FormError) or not error.opt_outs_recorded:
+            elif must_retry:
                 self._queued.add(subject)
-                return
-            elif error.must_retry:
-                self._queued.add(subject)
+                if not isinstance(error, FormError) or not error.opt_outs_recorded:
+                    return
 
         if subject in self._queued:
             self._held[key] = suspects

@@ -1,20 +1,22 @@
 """The format of an outbox's rows. See docs/events.md."""
 
 import json
+import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import datetime, timedelta, timezone
-from typing import Any, get_args
+from typing import Any
 
 from ._calls import Method, _invalid
+from ._form import check_method_and_notice
 from ._ids import Id, id_of
-from ._names import PERMISSION
 from ._replies import ConsentdError
 
 StoredForm = tuple[int, Id, str, int]
 """A row: its id, the person's id, the text from encode_form, and the time in Unix milliseconds."""
 
 _DEFAULTS = {"source": "settings", "method": "web_form", "notice_version": 0, "token": ""}
+_PERMISSION = re.compile(r"[a-z0-9_.-]{1,64}(/[a-z0-9_.-]{1,64})?")
 _MAX_BYTES = 256  # the server's limit for ids and sources
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
@@ -33,10 +35,7 @@ def encode_form(
     _check_text("source", source, min_bytes=1)
     _check_text("token", token, min_bytes=0)
     choices = _checked_choices(choices)
-    if method not in get_args(Method):
-        raise _invalid("method", method, f"one of {', '.join(get_args(Method))}")
-    if type(notice_version) is not int or not 0 <= notice_version < 1 << 32:
-        raise _invalid("notice_version", notice_version, "an unsigned 32-bit integer")
+    check_method_and_notice(method, notice_version)
 
     spent = set[str]()
     for row in earlier:
@@ -62,28 +61,28 @@ def _decode(row: StoredForm) -> dict[str, Any]:
             if not isinstance(form.get("choices"), dict):  # from the example outbox of 0.7.0
                 form = {"choices": form}
             return {**_DEFAULTS, **form, "submitted_at": _EPOCH + timedelta(milliseconds=millis)}
-    raise _invalid("stored form", form_id, "a text from encode_form, with Unix milliseconds")
+    raise _invalid(f"stored form {form_id!r}", "a text from encode_form, with Unix milliseconds")
 
 
 def _check_text(name: str, text: object, min_bytes: int) -> None:
     with suppress(UnicodeEncodeError):
         if isinstance(text, str) and min_bytes <= len(text.encode()) <= _MAX_BYTES:
             return
-    raise ConsentdError(
-        f"invalid {name}: must be {min_bytes} to {_MAX_BYTES} bytes of UTF-8", "INVALID_ARGUMENT")
+    raise _invalid(name, f"{min_bytes} to {_MAX_BYTES} bytes of UTF-8")
 
 
 def _checked_choices(choices: object) -> dict[str, bool]:
     """Returns valid choices. A no applies in any letter case, as at the server, and beats a yes."""
     if not isinstance(choices, Mapping):
-        raise _invalid("choices", choices, "a dict")
+        raise _invalid("choices", "a dict")
 
     checked: dict[str, bool] = {}
     for name, choice in choices.items():
         permission = name.lower() if isinstance(name, str) and choice is False else name
-        if not isinstance(permission, str) or not PERMISSION.fullmatch(permission):
-            raise _invalid("permission", permission, "a lowercase name, such as newsletter/email")
+        if not isinstance(permission, str) or not _PERMISSION.fullmatch(permission):
+            raise _invalid(
+                f"permission {permission!r}", "a lowercase name, such as newsletter/email")
         if not isinstance(choice, bool):
-            raise _invalid(f"choice for {permission}", choice, "True or False")
+            raise _invalid(f"choice {choice!r} for {permission}", "True or False")
         checked[permission] = choice and checked.get(permission, True)
     return checked

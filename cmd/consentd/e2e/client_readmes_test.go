@@ -113,10 +113,12 @@ func (p clientProgram) startServer(t *testing.T) (api string) {
 // installClient makes a language's client library importable from the given directory.
 func installClient(t *testing.T, language, folder string) {
 	t.Helper()
-	source, err := filepath.Abs("../../../clients/" + language)
-	if err != nil {
-		t.Fatal(err)
-	}
+	sourceTree(checkout(t)).installClient(t, language, folder)
+}
+
+func (s sourceTree) installClient(t *testing.T, language, folder string) {
+	t.Helper()
+	source := filepath.Join(string(s), "clients", language)
 	link := map[string]string{
 		"python": "consentd", "javascript": "node_modules/consentd", "php": "vendor/consentd",
 	}[language]

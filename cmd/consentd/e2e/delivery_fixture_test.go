@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -21,11 +22,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/proto/wire"
 )
 
 // drivenClient makes single calls with one language's client, and captures its write requests. The
@@ -41,6 +44,7 @@ type drivenClient struct {
 	writesMu sync.Mutex
 	writes   []string // such as "anna ads=true stats=false" or "probe ads=true"
 	refused  string   // writes with this prefix fail, as for an unknown token
+	atLeast  string   // the revision that the last check required
 }
 
 func newDrivenClient(t *testing.T, language string) *drivenClient {
@@ -86,29 +90,33 @@ func (d *drivenClient) connect(t *testing.T, token string) {
 	intercept := func(ctx context.Context, method string, request, reply any,
 		conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption,
 	) error {
-		if write, ok := request.(*consentv1.WriteEventsRequest); ok && !d.admit(write) {
+		if !d.admit(request) {
 			return status.Error(codes.Unauthenticated, "refused")
 		}
 		return invoke(ctx, method, request, reply, conn, options...)
 	}
 	sdk := clitest.SDK(t, d.grpc,
-		client.WithToken(token), client.WithTimeout(time.Minute),
+		client.WithToken(token), client.WithTimeout(time.Minute), client.WithUnaryCalls(),
 		client.WithLogger(slog.New(slog.NewTextHandler(d.openLog(t), nil))),
 		client.WithDialOptions(grpc.WithChainUnaryInterceptor(intercept)))
 	d.sdk = sdk
 }
 
-// startProxy returns the URL of a proxy that passes each write to admit.
+// startProxy returns the URL of a proxy that passes each write and check to admit.
 func (d *drivenClient) startProxy(t *testing.T) string {
 	t.Helper()
 	forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: d.http})
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/v1/events" {
+		request := map[string]proto.Message{
+			"/v1/events": new(consentv1.WriteEventsRequest),
+			"/v1/forms":  new(consentv1.RecordFormRequest),
+			"/v1/check":  new(consentv1.CheckRequest),
+		}[r.URL.Path]
+		if request != nil {
 			body, _ := io.ReadAll(r.Body)
 			r.Body = io.NopCloser(bytes.NewReader(body))
 
-			write := new(consentv1.WriteEventsRequest)
-			if protojson.Unmarshal(body, write) != nil || !d.admit(write) {
+			if protojson.Unmarshal(body, request) != nil || !d.admit(request) {
 				http.Error(w, "refused", http.StatusUnauthorized)
 				return
 			}
@@ -119,19 +127,38 @@ func (d *drivenClient) startProxy(t *testing.T) string {
 	return proxy.URL
 }
 
-// admit captures a write, and reports whether it may reach the server.
-func (d *drivenClient) admit(r *consentv1.WriteEventsRequest) bool {
-	write := r.GetEvents()[0].GetSubject()
-	if r.GetValidateOnly() {
-		write = "probe"
-	}
-	for _, event := range r.GetEvents() {
-		write += fmt.Sprintf(" %s=%t", event.GetScope().GetPermissions()[0],
-			event.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED)
-	}
-
+// admit captures a request, and reports whether it may reach the server.
+func (d *drivenClient) admit(request any) bool {
 	d.writesMu.Lock()
 	defer d.writesMu.Unlock()
+
+	var write string
+	choices := map[string]bool{}
+	switch r := request.(type) {
+	case *consentv1.RecordFormRequest:
+		write = r.GetSubject()
+		for _, name := range slices.Concat(r.GetGranted(), r.GetRefused()) {
+			choices[name] = !slices.Contains(r.GetRefused(), name)
+		}
+	case *consentv1.WriteEventsRequest:
+		write = map[bool]string{true: "probe", false: "event"}[r.GetValidateOnly()]
+		for _, event := range r.GetEvents() {
+			isYes := event.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED
+			choices[event.GetScope().GetPermissions()[0]] = isYes
+		}
+	case *wire.Question: // the Go SDK's CheckRequest
+		d.atLeast = r.Consistency.GetAtLeast()
+		return true
+	case *consentv1.CheckRequest:
+		d.atLeast = r.GetConsistency().GetAtLeast()
+		return true
+	default:
+		return true
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(choices)) {
+		write += fmt.Sprintf(" %s=%t", name, choices[name])
+	}
 	d.writes = append(d.writes, write)
 	return d.refused == "" || !strings.HasPrefix(write, d.refused)
 }
@@ -151,6 +178,38 @@ func (d *drivenClient) call(t *testing.T, words ...string) []string {
 		t.Fatalf("failed to read the response to %s: %v", words[0], err)
 	}
 	return strings.Fields(line)
+}
+
+// check makes a check, and returns the revision that its request required.
+func (d *drivenClient) check(t *testing.T, subject, permission string) (atLeast string) {
+	t.Helper()
+	if d.sdk != nil {
+		d.sdk.Allowed(t.Context(), subject, permission)
+	} else {
+		d.call(t, "allowed", subject, permission)
+	}
+
+	d.writesMu.Lock()
+	defer d.writesMu.Unlock()
+	return d.atLeast
+}
+
+// withdraw records a withdrawal with a source as its evidence. An error goes to the log.
+func (d *drivenClient) withdraw(t *testing.T, subject, permission, source string) {
+	t.Helper()
+	if d.sdk == nil {
+		d.call(t, "withdraw", subject, permission, source)
+		return
+	}
+
+	_, err := d.sdk.Write(t.Context(), &consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
+		Subject: subject, Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
+		Scope:    &consentv1.Scope{Permissions: []string{permission}},
+		Evidence: &consentv1.Evidence{Method: consentv1.Method_METHOD_APP, Source: source},
+	}}})
+	if err != nil {
+		fmt.Fprintln(d.openLog(t), err)
+	}
 }
 
 // store queues a form with choices such as "ads=true".

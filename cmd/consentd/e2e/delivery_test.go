@@ -7,9 +7,13 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
+
+var drivenLanguages = []string{"go", "python", "asyncio", "javascript", "php", "java"}
 
 // TestDelivery checks the exact requests and the log of each client against a real server.
 func TestDelivery(t *testing.T) {
@@ -27,18 +31,23 @@ func TestDelivery(t *testing.T) {
 		{"failures during the release", testFailuresDuringRelease},
 		{"changed rows", testChangedRows},
 		{"deeply nested row", testDeeplyNestedRow},
+		{"placeholder id", testPlaceholderID},
+		{"unsendable strings", testUnsendableStrings},
+		{"resent no", testResentNo},
 	}
 
-	for _, language := range []string{"go", "python", "asyncio", "javascript", "php", "java"} {
+	for _, language := range drivenLanguages {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
 			d := newDrivenClient(t, language)
 			t.Run("swapped arguments", func(t *testing.T) { testSwappedArguments(t, d) })
+			t.Run("own failed writes", func(t *testing.T) { testReadsOwnFailedWrites(t, d) })
 
 			d.connect(t, recordOnlyToken)
 			for _, scenario := range scenarios {
 				t.Run(scenario.name, func(t *testing.T) {
 					d.rows = nil
+					d.pass(t) // forgets the earlier writes
 					d.refuse("")
 					d.declare(t)
 					scenario.run(t, d)
@@ -82,7 +91,7 @@ func testLaterFormsWait(t *testing.T, d *drivenClient) {
 	t.Helper()
 	d.store(t, "anna", "gifts=true", "stats=false")
 	d.store(t, "anna", "ads=false", "stats=true")
-	d.wantPass(t, 2, "anna gifts=true stats=false", "anna stats=false", "anna ads=false")
+	d.wantPass(t, 2, "anna gifts=true stats=false", "anna ads=false")
 	d.wantPass(t, 2, "probe gifts=true")
 
 	d.store(t, "anna", "ads=true", "gifts=false")
@@ -127,18 +136,16 @@ func testPurposeWithoutChannel(t *testing.T, d *drivenClient) {
 		"probe news=true", "probe news=false", "probe quiz=true", "eva news=false quiz=true")
 }
 
-// testUnacknowledgedNo fails a no after the same form's misspelled no was acknowledged.
+// testUnacknowledgedNo resends a form with unknown names until its opt-outs are acknowledged.
 func testUnacknowledgedNo(t *testing.T, d *drivenClient) {
 	t.Helper()
 	d.store(t, "finn", "adds=false", "stats=false", "typo=true")
-	writes := []string{
-		"finn adds=false stats=false typo=true", "finn adds=false", "finn stats=false",
-	}
-	d.refuse("finn stats=false")
-	d.wantPass(t, 1, writes...)
+	const form = "finn adds=false stats=false typo=true"
+	d.refuse("finn")
+	d.wantPass(t, 1, form)
 
 	d.refuse("")
-	d.wantPass(t, 1, writes...)
+	d.wantPass(t, 1, form)
 	d.wantPass(t, 1, "probe adds=false")
 	wantAnswer(t, d.checker, "finn", "stats", "REFUSED")
 }
@@ -201,6 +208,109 @@ func testDeeplyNestedRow(t *testing.T, d *drivenClient) {
 	d.wantPass(t, 1, "max ads=false")
 }
 
+// testPlaceholderID logs forms that no retry can help, and doesn't keep them queued.
+func testPlaceholderID(t *testing.T, d *drivenClient) {
+	t.Helper()
+	before := d.log(t)
+	d.store(t, "undefined", "ads=false", "stats=true")
+	d.store(t, "null", "ads=false")
+	d.store(t, "None", "ads=true")
+	d.wantPass(t, 0, "undefined ads=false stats=true", "null ads=false", "None ads=true")
+
+	if logged := strings.TrimPrefix(d.log(t), before); strings.Count(logged, "placeholder") != 3 {
+		t.Errorf("pass logged %q, want the placeholder of each form", logged)
+	}
+}
+
+// testUnsendableStrings damages rows so that the server couldn't decode them as they are.
+func testUnsendableStrings(t *testing.T, d *drivenClient) {
+	t.Helper()
+	huge := strings.Repeat("x", 5<<20)
+	d.store(t, "nina", "ads=false", "stats=true")
+	d.rows[0].Text = strings.Replace(d.rows[0].Text, "settings", huge, 1)
+	d.store(t, "omar", "ads=false", "typo=true")
+	d.rows[1].Text = strings.Replace(d.rows[1].Text, "typo", huge, 1)
+	d.pass(t)
+
+	wantAnswer(t, d.checker, "nina", "ads", "REFUSED")
+	wantAnswer(t, d.checker, "nina", "stats", "NO_CONSENT")
+	wantAnswer(t, d.checker, "omar", "ads", "REFUSED")
+}
+
+// testResentNo delivers a form again after a newer consent, which stays valid.
+func testResentNo(t *testing.T, d *drivenClient) {
+	t.Helper()
+	d.store(t, "pia", "ads=false")
+	refusal := slices.Clone(d.rows)
+	d.wantPass(t, 0, "pia ads=false")
+	d.store(t, "pia", "ads=true")
+	d.wantPass(t, 0, "pia ads=true")
+
+	d.rows = refusal
+	d.wantPass(t, 0, "pia ads=false")
+	wantAnswer(t, d.checker, "pia", "ads", "CONSENT")
+}
+
+// testReadsOwnFailedWrites checks after a form and a write that fail, but record an opt-out.
+func testReadsOwnFailedWrites(t *testing.T, d *drivenClient) {
+	t.Helper()
+	d.connect(t, formsToken)
+	d.store(t, "quinn", "ads=false", "typo=true")
+	d.pass(t)
+	afterForm := d.check(t, "quinn", "ads")
+	if afterForm == "" {
+		t.Error("check after a failed form requires no revision, want that of its opt-out")
+	}
+
+	d.withdraw(t, "quinn", "stats", strings.Repeat("x", 1000))
+	if d.check(t, "quinn", "stats") == afterForm {
+		t.Error("check after a rejected write requires no new revision, want that of its opt-out")
+	}
+	wantAnswer(t, d.checker, "quinn", "stats", "WITHDRAWN")
+}
+
+// TestDeliveryThroughLastRelease sends a form to servers that lack RecordForm.
+func TestDeliveryThroughLastRelease(t *testing.T) {
+	testlong.SkipUnlessFull(t)
+	t.Parallel()
+	oldHTTP, newHTTP := testnet.FreeAddress(t), testnet.FreeAddress(t)
+	replica := clitest.LastRelease.Replica(t, t.TempDir())
+	oldSidecar := clitest.LastRelease.Sidecar(t, replica.Addr, "--http-listen", oldHTTP)
+	newSidecar := clitest.Plain.Sidecar(t, replica.Addr, "--http-listen", newHTTP)
+
+	for _, language := range drivenLanguages {
+		t.Run(language, func(t *testing.T) {
+			t.Parallel()
+			d := newDrivenClient(t, language)
+			upgraded := [2]string{d.grpc, d.http}
+			d.store(t, "anna", "ads=false", "stats=true")
+
+			for _, sidecar := range [][2]string{
+				{oldSidecar.Addr, oldHTTP}, {newSidecar.Addr, newHTTP},
+			} {
+				d.grpc, d.http = sidecar[0], sidecar[1]
+				d.connect(t, formsToken)
+				before := d.log(t)
+				for range 2 {
+					if writes := d.pass(t); len(writes) == 0 || len(d.rows) != 1 {
+						t.Fatalf("pass left %d rows after %q, want 1 after a form",
+							len(d.rows), writes)
+					}
+				}
+				logged := strings.TrimPrefix(d.log(t), before)
+				if !strings.Contains(logged, "upgrade") {
+					t.Errorf("pass logged %q, want the advice to upgrade", logged)
+				}
+			}
+
+			d.grpc, d.http = upgraded[0], upgraded[1]
+			d.connect(t, formsToken)
+			d.wantPass(t, 0, "anna ads=false stats=true")
+			wantAnswer(t, d.checker, "anna", "ads", "REFUSED")
+		})
+	}
+}
+
 func testSwappedArguments(t *testing.T, d *drivenClient) {
 	t.Helper()
 	const id = "a3f1c9e2-1111-4222-8333-123456789abc"
@@ -213,13 +323,11 @@ func testSwappedArguments(t *testing.T, d *drivenClient) {
 	testwait.For(t, "the failed comparison in the log", func() bool { return d.log(t) != "" })
 
 	for _, args := range [][2]string{
-		{"news/email", id}, {"ads", id + "@example.com"}, {id, "adds"}, {"users/7", "news/post"},
+		{"news/email", id}, {"ads", id}, {"ads", id + "@example.com"},
+		{id, "adds"}, {"users/7", "news/post"},
 	} {
-		if d.sdk != nil {
-			d.sdk.Allowed(t.Context(), args[0], args[1])
-		} else {
-			d.call(t, "allowed", args[0], args[1])
-		}
+		d.check(t, args[0], args[1])
+		d.withdraw(t, args[0], args[1], "settings")
 	}
 
 	log := d.log(t)

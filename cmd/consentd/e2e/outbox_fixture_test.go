@@ -34,6 +34,7 @@ import (
 // form is invalid.
 type outboxExample struct {
 	language   string
+	source     sourceTree // has the client and the example
 	folder     string
 	env        []string
 	node       *cluster.Node
@@ -51,9 +52,14 @@ type outboxExample struct {
 // newOutboxExample installs the example programs for a language.
 func newOutboxExample(t *testing.T, language string) *outboxExample {
 	t.Helper()
+	return sourceTree(checkout(t)).newOutboxExample(t, language)
+}
+
+func (s sourceTree) newOutboxExample(t *testing.T, language string) *outboxExample {
+	t.Helper()
 	o := &outboxExample{
-		language: language,
-		folder:   t.TempDir(), grpc: testnet.FreeAddress(t), http: testnet.FreeAddress(t),
+		language: language, source: s,
+		folder: t.TempDir(), grpc: testnet.FreeAddress(t), http: testnet.FreeAddress(t),
 	}
 	o.env = []string{"CONSENTD_TOKEN_FILE=" + writeProgram(t, o.folder, "token", formsToken)}
 	o.appCommand, o.workerCommand = o.install(t, language)
@@ -90,13 +96,13 @@ func (o *outboxExample) start(t *testing.T, args ...string) {
 func (o *outboxExample) install(t *testing.T, language string) (app, worker []string) {
 	t.Helper()
 	add := func(example, application string) {
-		text := readCheckout(t, "examples/packages/"+language+"/"+example)
+		text := o.source.read(t, "examples/packages/"+language+"/"+example)
 		writeProgram(t, o.folder, example, strings.ReplaceAll(text, "127.0.0.1:7436", o.http))
 		writeProgram(t, o.folder, application,
-			readCheckout(t, "cmd/consentd/e2e/testdata/outbox/"+application))
+			o.source.read(t, "cmd/consentd/e2e/testdata/outbox/"+application))
 	}
 	script := func(runtime, extension string) (app, worker []string) {
-		installClient(t, language, o.folder)
+		o.source.installClient(t, language, o.folder)
 		add("outbox"+extension, "app"+extension)
 		return []string{runtime, "app" + extension}, []string{runtime, "outbox" + extension}
 	}
@@ -110,16 +116,16 @@ func (o *outboxExample) install(t *testing.T, language string) (app, worker []st
 		return script(lookRuntime(t, "php"), ".php")
 	case "java":
 		add("Outbox.java", "App.java")
-		java := compileWithJavaClient(t, o.folder)
+		java := o.source.compileWithJavaClient(t, o.folder)
 		return slices.Concat(java, []string{"App"}), slices.Concat(java, []string{"Outbox"})
 	}
 
 	// The SQLite driver is added to a copy of go.mod, so that users of the SDK don't download it.
 	goTool, program := lookRuntime(t, "go"), filepath.Join(o.folder, "app")
-	writeProgram(t, o.folder, "go.sum", readCheckout(t, "go.sum"))
+	writeProgram(t, o.folder, "go.sum", o.source.read(t, "go.sum"))
 	module := writeProgram(t, o.folder, "go.mod",
-		readCheckout(t, "go.mod")+"\nrequire modernc.org/sqlite v1.64.0\n")
-	mustRun(t, checkout(t), goTool, "build", "-mod=mod", "-modfile", module, "-ldflags=-w",
+		o.source.read(t, "go.mod")+"\nrequire modernc.org/sqlite v1.64.0\n")
+	mustRun(t, string(o.source), goTool, "build", "-mod=mod", "-modfile", module, "-ldflags=-w",
 		"-o", program, "./cmd/consentd/e2e/testdata/outbox")
 	return []string{program}, []string{program, o.grpc}
 }
@@ -128,13 +134,18 @@ func (o *outboxExample) install(t *testing.T, language string) (app, worker []st
 // running one of the classes.
 func compileWithJavaClient(t *testing.T, folder string) (java []string) {
 	t.Helper()
+	return sourceTree(checkout(t)).compileWithJavaClient(t, folder)
+}
+
+func (s sourceTree) compileWithJavaClient(t *testing.T, folder string) (java []string) {
+	t.Helper()
 	javac := lookRuntime(t, "javac")
 	const driver = "/usr/share/java/sqlite-jdbc.jar"
 	if _, err := os.Stat(driver); err != nil {
 		missing(t, "%s isn't installed: .ci/run installs it", driver)
 	}
 
-	library := checkout(t) + "/clients/java/src/main/java/io/github/consentd/*.java"
+	library := string(s) + "/clients/java/src/main/java/io/github/consentd/*.java"
 	mustRun(t, folder, "sh", "-c", `"$0" -Xlint:all -Werror -d . ./*.java $1`, javac, library)
 	return []string{lookRuntime(t, "java"), "-cp", ".:" + driver}
 }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -18,10 +20,12 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
+var outboxLanguages = []string{"go", "python", "javascript", "php", "java"}
+
 // forEachOutbox runs a test with the example outbox of each language.
 func forEachOutbox(t *testing.T, test func(*testing.T, *outboxExample)) {
 	t.Helper()
-	for _, language := range []string{"go", "python", "javascript", "php", "java"} {
+	for _, language := range outboxLanguages {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel()
 			o := newOutboxExample(t, language)
@@ -201,6 +205,40 @@ func testLastClickWins(t *testing.T, o *outboxExample) {
 	}
 	for answer, want := range v.want {
 		wantAnswer(t, sdk, answer[0], answer[1], want)
+	}
+}
+
+// TestOutboxOfLastRelease runs the last release's outbox and client against today's server. Today's
+// outbox then takes over its table, and delivers the remaining rows.
+func TestOutboxOfLastRelease(t *testing.T) {
+	t.Parallel()
+	last := lastReleaseTree(t)
+	for _, language := range outboxLanguages {
+		t.Run(language, func(t *testing.T) {
+			t.Parallel()
+			old := last.newOutboxExample(t, language)
+			old.start(t)
+			testLastClickWins(t, old)
+
+			old.killWorker()
+			old.post(t, postedForm{
+				customer: "zoë", notice: 2, token: "page-1",
+				choices: []string{"ads=true", "stats=false"},
+			})
+
+			current := newOutboxExample(t, language)
+			table := filepath.Join(old.folder, "shop.db")
+			if err := os.Symlink(table, filepath.Join(current.folder, "shop.db")); err != nil {
+				t.Fatal(err)
+			}
+			current.start(t)
+			sdk := current.serve(t, new(fullDisk))
+			current.putPolicy(t, changedOutboxPolicy)
+
+			current.waitUntilPending(t, "zoë")
+			wantAnswer(t, sdk, "zoë", "ads", "CONSENT")
+			wantAnswer(t, sdk, "zoë", "stats", "REFUSED")
+		})
 	}
 }
 

@@ -4,6 +4,8 @@
 package conformance_test
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -20,6 +22,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
@@ -163,6 +167,68 @@ func TestNoFailoverToAnotherCluster(t *testing.T) {
 		testwait.For(t, "the original cluster", isAllowed)
 		sidecar.Kill(t)
 		testwait.For(t, "the failover", isAllowed)
+	})
+}
+
+// TestNoFailoverAfterLostWrites resets a sidecar's only replica to a copy of its volume that lacks
+// an opt-out. The replica can't know that, so it would allow.
+func TestNoFailoverAfterLostWrites(t *testing.T) {
+	testlong.Skip(t)
+	t.Parallel()
+	forEachPath(t, func(t *testing.T, p path) {
+		replica := &server{httpAddr: newSocket(t)}
+		addr := newSocket(t)
+		start := func(dataDir string) {
+			replica.ServerProcess = clitest.Checked.ReplicaAt(t, addr, dataDir,
+				"--http-listen", replica.httpAddr)
+		}
+		volume, snapshot := filepath.Join(t.TempDir(), "data"), filepath.Join(t.TempDir(), "copy")
+		start(volume)
+		replica.grant(t, anna)
+		replica.Stop(t)
+		if err := os.CopyFS(snapshot, os.DirFS(volume)); err != nil {
+			t.Fatal(err)
+		}
+
+		start(volume)
+		sidecar := startSidecar(t, clitest.Checked, replica)
+		c := p.use(t, sidecar, clientConfig{
+			Fallback: p.address(replica), Timeout: 2000, WriteTimeout: 2000,
+		})
+
+		// Another caller writes, so the client's revision doesn't protect it.
+		other := clitest.SDK(t, sidecar.Addr)
+		withdraw := func(subject string) {
+			if err := other.Withdraw(t.Context(), subject, permission); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for i := range 20 {
+			withdraw(fmt.Sprint("visitor-", i))
+		}
+		withdraw(anna)
+		question := client.Question{Subject: anna, Permission: permission}
+		if answer, err := other.Check(t.Context(), question); err != nil || answer.Allowed {
+			t.Fatalf("Check(anna) = %+v, %v, want a denial", answer, err)
+		}
+
+		replica.Kill(t)
+		start(snapshot)
+		testwait.For(t, "the sidecar to report the loss", func() bool {
+			_, err := clitest.SDK(t, sidecar.Addr, client.WithoutWaiting()).Check(
+				t.Context(), question)
+			return errors.Is(err, consent.ErrLostWrites)
+		})
+		for i := range 5 { // ordinary traffic, after which the replica has the client's revision
+			replica.grant(t, fmt.Sprint("customer-", i))
+		}
+
+		expectError(t, c.check(anna))
+		expect(t, c.filter(anna), "")
+
+		// A write doesn't show that the sidecar has recovered, even if it succeeds.
+		c.withdraw(ben)
+		sidecar.whileFrozen(t, func() { expectError(t, c.check(anna)) })
 	})
 }
 

@@ -1,4 +1,7 @@
 import io.github.consentd.Consentd;
+import io.github.consentd.ConsentdException;
+import io.github.consentd.Event;
+import io.github.consentd.Method;
 import io.github.consentd.StoredForm;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -14,6 +17,14 @@ public final class Driver {
       switch (words[0]) {
         case "allowed" -> client.allowed(words[1], words[2]);
         case "compare" -> client.compare(words[1], words[2], true);
+        case "withdraw" -> {
+          try {
+            client.record(Event.of(words[1], Event.Kind.WITHDRAWN).withPermissions(words[2])
+                .withEvidence(Method.APP, words[3], "forms/1", 0));
+          } catch (ConsentdException e) {
+            System.err.println(e.getMessage());
+          }
+        }
         default -> {
           var rows = new ArrayList<StoredForm>();
           for (int i = 1; i < words.length; i += 4) {

@@ -7,6 +7,10 @@ require('node:readline').createInterface({ input: process.stdin }).on('line', as
   let done = [];
   if (call === 'allowed') {
     await client.allowed(...args);
+  } else if (call === 'withdraw') {
+    const evidence = { method: 'app', source: args[2] };
+    await client.record(args[0], 'withdrawn', args[1], { evidence })
+      .catch((error) => console.error(error.message));
   } else if (call === 'compare') {
     client.compare(...args, true);
   } else {

@@ -17,6 +17,12 @@ async def main(client_class: str, url: str) -> None:
         done: list[int] = []
         if call == "allowed":
             await settle(client.allowed(*args))
+        elif call == "withdraw":
+            try:
+                await settle(client.record(
+                    args[0], "withdrawn", args[1], evidence={"method": "app", "source": args[2]}))
+            except consentd.ConsentdError as error:
+                print(error, file=sys.stderr, flush=True)
         elif call == "compare":
             client.compare(*args, True)
         else:

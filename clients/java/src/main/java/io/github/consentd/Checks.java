@@ -39,11 +39,8 @@ final class Checks {
             });
       });
     } catch (ConsentdException e) {
-      boolean areSwapped =
-          permissions.stream().allMatch(name -> Names.lookSwapped(subject.id(), name));
-      ConsentdException error = areSwapped ? Names.withoutName(e) : e;
-      client.reporter.countUnanswered(error);
-      throw error;
+      client.reporter.countUnanswered(e);
+      throw e;
     }
   }
 

@@ -120,8 +120,7 @@ final class Comparisons {
 
       Decision own = batch.get((int) index);
       if (found.get("status").isPresent()) {
-        ConsentdException error = ConsentdException.of(found.get("status"));
-        fail(0, Names.withoutName(error)); // the server has counted it
+        fail(0, ConsentdException.of(found.get("status"))); // the server has counted it
       } else {
         String reason = found.get("reason").name("REASON_");
         differences.add(new Difference(own.subject().id(), own.permission(), own.own(), reason));

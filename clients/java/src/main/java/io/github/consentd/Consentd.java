@@ -224,7 +224,7 @@ public final class Consentd implements AutoCloseable, Serializable {
   /**
    * Records a submitted form in one write: a consent for each yes, and a refusal for each no. You
    * can send a form again at any time, because its yes never overrides a later no. If the form is
-   * rejected, the client still tries to record its refusals.
+   * rejected, the server still records its refusals.
    *
    * @param form the form
    * @throws FormException for every failure, including an invalid form and a yes without effect

@@ -6,6 +6,7 @@ public sealed class ConsentdException extends RuntimeException permits FormExcep
 
   private static final long RESOURCE_EXHAUSTED = 8;
   private static final long UNAVAILABLE = 14;
+  private static final String FORM_RESPONSE = "type.googleapis.com/consent.v1.RecordFormResponse";
 
   /** The reason, or an empty string. */
   private final String reason;
@@ -16,8 +17,11 @@ public sealed class ConsentdException extends RuntimeException permits FormExcep
   /** Whether the server sent UNAVAILABLE without keep_connection. */
   private boolean unavailable;
 
-  /** Whether the server is a sidecar whose replicas have become another cluster. */
+  /** Whether the server is a sidecar whose replicas lack writes that it has seen. */
   private boolean otherCluster;
+
+  /** What a failed write has recorded, as a form's response. */
+  private transient Json outcome = new Json(null);
 
   ConsentdException(String reason, String message) {
     this(reason, message, null);
@@ -38,12 +42,20 @@ public sealed class ConsentdException extends RuntimeException permits FormExcep
     String reason = "";
     boolean otherCluster = false;
     boolean isHealthy = false;
+    Json outcome = new Json(null);
     for (Json detail : status.get("details").required().list()) {
       if (reason.isEmpty()) {
         reason = detail.get("reason").string();
       }
       otherCluster |= detail.get("metadata").get("other_cluster").is("true");
       isHealthy |= detail.get("metadata").get("keep_connection").is("true");
+
+      String revision = detail.get("metadata").get("revision").string();
+      if (detail.get("@type").is(FORM_RESPONSE)) {
+        outcome = detail;
+      } else if (!revision.isEmpty() && !outcome.isPresent()) {
+        outcome = new Json(Json.object("revision", revision));
+      }
     }
 
     long code = status.get("code").integer();
@@ -51,6 +63,7 @@ public sealed class ConsentdException extends RuntimeException permits FormExcep
     var error = new ConsentdException(reason, status.get("message").required().string());
     error.unavailable = code == UNAVAILABLE && !isHealthy;
     error.otherCluster = otherCluster;
+    error.outcome = outcome;
     return error.retryable(isOverloaded || code == UNAVAILABLE);
   }
 
@@ -70,6 +83,10 @@ public sealed class ConsentdException extends RuntimeException permits FormExcep
 
   final boolean isOtherCluster() {
     return otherCluster;
+  }
+
+  final Json outcome() {
+    return outcome;
   }
 
   final boolean isRetryable() {

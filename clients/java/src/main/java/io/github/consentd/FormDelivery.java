@@ -77,15 +77,18 @@ final class FormDelivery {
       new FormWriter(client, form).write();
     } catch (ConsentdException e) {
       LOG.log(Level.WARNING, "form " + row.id() + ": " + e.getMessage());
-      isUnknown = e.reason().equals("UNKNOWN_PERMISSION") || e.reason().equals("UNCOVERED");
       boolean isFinal = e instanceof FormException failed && !failed.mustRetry();
+
+      // A final UNCOVERED is about a placeholder id, which no change of the policy can fix.
+      isUnknown =
+          e.reason().equals("UNKNOWN_PERMISSION") || e.reason().equals("UNCOVERED") && !isFinal;
       if (isUnknown || !isFinal) {
         queued.add(subject);
       }
 
       boolean isAcknowledged =
           isUnknown || e instanceof FormException failed && failed.optOutsRecorded();
-      if (!isAcknowledged) {
+      if (!isFinal && !isAcknowledged) {
         return;
       }
     }

@@ -1,22 +1,30 @@
 package io.github.consentd;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import io.github.consentd.Servers.Retry;
-import java.time.Duration;
-import java.time.Instant;
 import java.util.ArrayList;
-import java.util.Comparator;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
-import java.util.SortedMap;
-import java.util.TreeMap;
 
-/** Records a form. If the form is rejected, its opt-outs are still recorded. */
+/** Forms: POST /v1/forms, which keeps a form's opt-outs even if it rejects the rest. */
 final class FormWriter {
-  private static final Duration MAX_CLOCK_SKEW = Duration.ofMinutes(5);
+  static final String PATH = "/v1/forms";
+
+  /** The problems of an opt-out, which don't fail a form, and their warnings. */
+  private static final Map<String, String> OPT_OUT_PROBLEMS = Map.of(
+      "LATER_CONSENT", Writes.LATER_CONSENT_WARNING,
+      "RETRACTED", Writes.RETRACTED_WARNING,
+      "OTHER_BASIS", "");
+
+  /** The server's limit for a reference, which is a form's longest string. */
+  private static final int MAX_TEXT_BYTES = 512;
 
   private final Client client;
   private final Form form;
-  private final SortedMap<String, Boolean> choices = new TreeMap<>();
+  private final List<String> granted = new ArrayList<>();
+  private final List<String> refused = new ArrayList<>();
 
   FormWriter(Client client, Form form) {
     this.client = client;
@@ -25,36 +33,35 @@ final class FormWriter {
 
   void write() {
     readChoices();
-    if (choices.isEmpty()) {
+    if (form.choices.isEmpty()) {
       return;
     }
 
-    Json response;
-    try {
-      validateConsents();
-      Map<String, Boolean> flags = hasYes() ? Map.of("compare", true) : Map.of();
-      response = Writes.send(client, events(true), flags, Retry.FORM);
-    } catch (ConsentdException e) {
-      boolean isOutage = e.isRetryable();
-      if (hasNo() && !isOutage) {
-        writeOptOuts();
-      }
-      throw failure(e, !hasNo() || !isOutage);
+    Map<String, Object> request = Json.object("subject", form.subject, "granted", granted,
+        "refused", refused, "submitted_at", form.submittedAt);
+
+    // Evidence that the server can't decode would take the opt-outs with it. Without evidence, the
+    // server records them, and rejects the rest.
+    String evidenceFault = evidenceFault();
+    if (evidenceFault.isEmpty()) {
+      request.put("evidence",
+          Event.evidence(form.method, form.source, form.reference, form.noticeVersion));
     }
 
     try {
-      Writes.requireCovered(response);
+      Writes.post(client, PATH, request, Retry.FORM, FormWriter::requireFinal);
     } catch (ConsentdException e) {
-      throw failure(e, false);
+      handle(e, evidenceFault);
     }
-    Writes.warnOfLaterConsents(client, response);
-    requireEffect(response);
   }
 
   /** Validates a choice against the policy, and records nothing. */
   static void probeChoice(Client client, String permission, boolean isYes) {
-    var events = List.of(event("outbox-probe", permission, isYes, Instant.now()));
-    Writes.requireCovered(Writes.send(client, events, Map.of("validate_only", true), Retry.FORM));
+    Map<String, Object> event = Json.object(
+        "subject", "outbox-probe",
+        "kind", isYes ? "EVENT_KIND_GRANTED" : "EVENT_KIND_REFUSED",
+        "scope", Json.object("permissions", List.of(permission)));
+    Writes.send(client, List.of(event), Map.of("validate_only", true), Retry.FORM);
   }
 
   /** Fails if not even the form's opt-outs can be sent. */
@@ -64,11 +71,14 @@ final class FormWriter {
     }
     for (Map.Entry<?, ?> choice : form.choices.entrySet()) {
       if (choice.getKey() instanceof String name && choice.getValue() instanceof Boolean isYes) {
-        choices.put(name, isYes);
+        // The server rejects "?" as a name, and still records the other opt-outs.
+        (isYes ? granted : refused).add(isText(name) ? name : "?");
       } else {
         throw unusable("invalid choice " + choice + ": map each permission to true or false");
       }
     }
+    Collections.sort(granted);
+    Collections.sort(refused);
 
     if (!Subject.isUsable(form.subject)) {
       throw unusable(Subject.INVALID_ID);
@@ -78,136 +88,67 @@ final class FormWriter {
     }
   }
 
-  private void validateConsents() {
-    requireArgument(form.reference != null && !form.reference.isEmpty(), "reference");
-    requireArgument(form.source != null && !form.source.isEmpty(), "source");
-    requireArgument(form.method != null, "method");
+  /** Returns why the evidence can't be sent, or "". */
+  private String evidenceFault() {
+    if (!isText(form.reference) || !isText(form.source)) {
+      return "invalid " + (isText(form.source) ? "reference" : "source")
+          + ": must be a string of up to " + MAX_TEXT_BYTES + " bytes of UTF-8";
+    }
+    if (form.method == null) {
+      return "method is missing: the proof needs a reference, a source and a method";
+    }
+    if (form.noticeVersion < 0) {
+      return "invalid noticeVersion " + form.noticeVersion + ": must not be negative";
+    }
+    return "";
+  }
 
-    // The server would date the consent by its arrival, so a retry could undo a later opt-out.
-    if (hasYes() && form.submittedAt.isAfter(Instant.now().plus(MAX_CLOCK_SKEW))) {
-      throw new ConsentdException("FUTURE_TIME", "submittedAt " + form.submittedAt
-          + " is in the future: check the time zone and the clock");
+  /** Returns whether a string can be sent without making the request undecodable. */
+  private static boolean isText(String text) {
+    return text != null && Subject.isUnicode(text) && text.getBytes(UTF_8).length <= MAX_TEXT_BYTES;
+  }
+
+  private static void requireFinal(Json response) {
+    if (!response.get("is_final").is(true)) {
+      throw new IllegalArgumentException("it doesn't acknowledge the form");
     }
   }
 
-  private static void requireArgument(boolean isPresent, String name) {
-    if (!isPresent) {
-      throw new ConsentdException("INVALID_ARGUMENT",
-          name + " is missing: the proof needs a reference, a source and a method");
-    }
-  }
+  /** Throws the FormException for an error, unless it is only a warning about opt-outs. */
+  private void handle(ConsentdException error, String evidenceFault) {
+    Json outcome = error.outcome();
+    boolean isFinal = outcome.get("is_final").is(true);
 
-  /** Writes each refusal alone, so that an invalid name doesn't stop the others. */
-  private void writeOptOuts() {
-    var errors = new ArrayList<ConsentdException>();
-    for (Map<String, Object> refusal : events(false)) {
-      try {
-        Json response = Writes.send(client, List.of(refusal), Map.of(), Retry.FORM);
-        Writes.requireCovered(response);
-        Writes.warnOfLaterConsents(client, response);
-      } catch (ConsentdException e) {
-        errors.add(e);
-        if (e.isRetryable()) {
-          break;
-        }
-      }
+    List<String> problems = outcome.get("ineffective").list().stream()
+        .map(choice -> choice.get("problem").name("CHOICE_PROBLEM_")).distinct().toList();
+    problems.stream().map(problem -> OPT_OUT_PROBLEMS.getOrDefault(problem, ""))
+        .filter(warning -> !warning.isEmpty()).forEach(client.reporter::warn);
+    boolean areConsentsInEffect =
+        !problems.isEmpty() && OPT_OUT_PROBLEMS.keySet().containsAll(problems);
+    if (error.reason().equals("NO_EFFECT") && isFinal && areConsentsInEffect) {
+      return;
     }
 
-    // UNCOVERED must not hide a failed write, because an outbox takes it as an acknowledgement.
-    errors.sort(Comparator.comparing(error -> error.reason().equals("UNCOVERED")));
-    if (!errors.isEmpty()) {
-      throw failure(errors.get(0), false);
+    ConsentdException cause = error;
+    if (isFinal && !evidenceFault.isEmpty()) {
+      cause = new ConsentdException("INVALID_ARGUMENT", evidenceFault);
+    } else if (error.reason().equals("UNKNOWN_PATH")) {
+      cause = new ConsentdException(error.reason(), "the server has no /v1/forms: upgrade the "
+          + "sidecar and the replicas to 0.13.0 or later, or correct the URL");
     }
-  }
-
-  /** Returns the whole form, or only its opt-outs without the evidence, which may be invalid. */
-  private List<Map<String, Object>> events(boolean wholeForm) {
-    var events = new ArrayList<Map<String, Object>>();
-    choices.forEach((permission, isYes) -> {
-      Map<String, Object> event = event(form.subject, permission, isYes, form.submittedAt);
-      if (wholeForm) {
-        event.put("evidence",
-            Event.evidence(form.method, form.source, form.reference, form.noticeVersion));
-      }
-      if (wholeForm || !isYes) {
-        events.add(event);
-      }
-    });
-    return events;
-  }
-
-  private static Map<String, Object> event(
-      String subject, String permission, boolean isYes, Instant occurredAt) {
-    return Json.object(
-        "subject", subject,
-        "kind", isYes ? "EVENT_KIND_GRANTED" : "EVENT_KIND_REFUSED",
-        "scope", Json.object("permissions", List.of(permission)),
-        "occurred_at", occurredAt);
-  }
-
-  private void requireEffect(Json response) {
-    var problems = new ArrayList<String>();
-    try {
-      var effects = response.get("effects").list().iterator();
-      choices.forEach((permission, isYes) -> {
-        Json effect = effects.next();
-        String problem = isYes ? whyIneffective(effect, comparedAnswer(response, permission)) : "";
-        if (!problem.isEmpty()) {
-          problems.add(permission + " " + problem);
-        }
-      });
-    } catch (IllegalArgumentException e) {
-      throw failure(new ConsentdException("", "unexpected response: " + e.getMessage(), e), true);
-    }
-
-    if (!problems.isEmpty()) {
-      String message = "the consent has no effect: " + String.join(", ", problems);
-      throw failure(new ConsentdException("NO_EFFECT", message), true);
-    }
-  }
-
-  /** Returns why a yes has no effect, or "" if it has one or awaits a double opt-in. */
-  private static String whyIneffective(Json effect, Json compared) {
-    Json after = compared.get("after");
-    boolean isSuperseded = effect.is("EFFECT_SUPERSEDED");
-    if (!after.isPresent()) {
-      return isSuperseded ? "is superseded by a later opt-out or erasure" : "";
-    }
-
-    boolean awaitsConfirmation = compared.get("needs_confirmation").is(true);
-    if (after.get("allowed").is(true) || awaitsConfirmation && !isSuperseded) {
-      return "";
-    }
-    return "is still denied (" + after.get("reason").name("REASON_") + ")";
-  }
-
-  /** The comparison is missing if the caller lacks the check role. */
-  private static Json comparedAnswer(Json response, String permission) {
-    return response.get("comparison").get("subjects").list().stream()
-        .limit(1)
-        .flatMap(subject -> subject.get("answers").list().stream())
-        .filter(answer -> answer.get("permission").is(permission))
-        .findFirst()
-        .orElse(new Json(null));
-  }
-
-  private boolean hasYes() {
-    return choices.containsValue(true);
-  }
-
-  private boolean hasNo() {
-    return choices.containsValue(false);
+    throw failure(cause, outcome.get("opt_outs_recorded").is(true) || refused.isEmpty(), !isFinal);
   }
 
   private FormException unusable(String message) {
-    return failure(new ConsentdException("INVALID_ARGUMENT", message), false);
+    return failure(new ConsentdException("INVALID_ARGUMENT", message), false, true);
   }
 
-  private FormException failure(ConsentdException cause, boolean optOutsRecorded) {
+  private FormException failure(
+      ConsentdException cause, boolean optOutsRecorded, boolean mustRetry) {
     boolean mentionsOptOuts =
         form != null && form.choices != null && form.choices.containsValue(false);
     String outcome = optOutsRecorded ? "are recorded" : "may not be in effect";
     String suffix = mentionsOptOuts ? "; the form's opt-outs " + outcome : "";
-    return new FormException(cause, suffix, optOutsRecorded);
+    return new FormException(cause, suffix, optOutsRecorded, mustRetry);
   }
 }

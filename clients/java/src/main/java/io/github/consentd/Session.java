@@ -53,8 +53,14 @@ final class Session implements Serializable {
     }
   }
 
-  synchronized void sawWrite(String written, String stamp) {
-    advance(written);
+  /** Takes the revision and the leader's time from the response to a write, if it has them. */
+  synchronized void sawWrite(Json response) {
+    String written = response.get("revision").string();
+    if (!written.isEmpty()) {
+      advance(written);
+    }
+
+    String stamp = response.get("stamp").string();
     if (!stamp.isEmpty()) {
       lastStampMillis = Math.max(lastStampMillis, Instant.parse(stamp).toEpochMilli());
       clockLagMillis = Math.max(0, lastStampMillis + 1 - System.currentTimeMillis());

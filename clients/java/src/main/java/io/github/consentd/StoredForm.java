@@ -5,6 +5,7 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.TreeMap;
+import java.util.regex.Pattern;
 
 /**
  * A row of an outbox, for {@link Consentd#deliverForms}. See docs/events.md.
@@ -15,6 +16,9 @@ import java.util.TreeMap;
  * @param millis the time of the submission, in Unix milliseconds
  */
 public record StoredForm(long id, String subject, String text, long millis) {
+  private static final Pattern PERMISSION =
+      Pattern.compile("[a-z0-9_.-]{1,64}(/[a-z0-9_.-]{1,64})?");
+
   /**
    * Describes the page that a form was submitted from.
    *
@@ -132,7 +136,7 @@ public record StoredForm(long id, String subject, String text, long millis) {
   private static void validate(String subject, Map<String, Boolean> choices, Options options) {
     require(Subject.isUsable(subject), Subject.INVALID_ID);
     for (String name : choices.keySet()) {
-      require(Names.isValid(name),
+      require(name != null && PERMISSION.matcher(name).matches(),
           "invalid permission " + name + ": must be a lowercase name, such as newsletter/email");
     }
 

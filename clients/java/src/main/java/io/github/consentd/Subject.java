@@ -144,7 +144,7 @@ public final class Subject {
     return alwaysFits || id.getBytes(UTF_8).length <= MAX_ID_BYTES;
   }
 
-  private static boolean isUnicode(String text) {
+  static boolean isUnicode(String text) {
     for (int i = 0; i < text.length(); i++) {
       if (Character.isSurrogate(text.charAt(i))) {
         return UTF_8.newEncoder().canEncode(text);

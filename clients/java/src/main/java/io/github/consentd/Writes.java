@@ -6,12 +6,21 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
+import java.util.function.Consumer;
 
-/** Writes: POST /v1/events. */
+/** Writes: POST /v1/events, and the parts that /v1/forms shares. */
 final class Writes {
   static final String PATH = "/v1/events";
+  static final String LATER_CONSENT_WARNING = "a later consent overrides this opt-out: if the "
+      + "person opted out after that consent, record the opt-out again without a time";
+  static final String RETRACTED_WARNING = "the opt-out has no effect, because it equals a "
+      + "retracted event: if it is real, record it again with the same time and a new source";
 
   private Writes() {}
+
+  static boolean isWrite(String path) {
+    return path.equals(PATH) || path.equals(FormWriter.PATH);
+  }
 
   /** Records events in one write, and warns if they may not have the intended effect. */
   static void record(Client client, List<Event> events) {
@@ -21,14 +30,18 @@ final class Writes {
     }
 
     Json response = send(client, messages, Map.of(), Retry.WRITE);
-    requireCovered(response);
-    warnOfLaterConsents(client, response);
+    if (!response.get("later_consents").list().isEmpty()) {
+      client.reporter.warn(LATER_CONSENT_WARNING);
+    }
+
+    List<String> ignored = ignoredConsents(response);
+    ignored.forEach(client.reporter::warn);
 
     boolean isSuperseded =
         response.get("effects").list().stream().anyMatch(effect -> effect.is("EFFECT_SUPERSEDED"));
     for (Event event : events) {
       Kind kind = event.kind();
-      if (isSuperseded && (kind == Kind.GRANTED || kind == Kind.CONFIRMED)) {
+      if (isSuperseded && ignored.isEmpty() && (kind == Kind.GRANTED || kind == Kind.CONFIRMED)) {
         client.reporter.warn("the consent has no effect: an opt-out overrides it, or its reference "
             + "was used before. A new consent needs a new reference");
       }
@@ -42,35 +55,51 @@ final class Writes {
     }
   }
 
-  /** Sends a write. Retries have the same request id, so it is recorded at most once. */
+  /** Writes events. Retries have the same request id, so they are recorded at most once. */
   static Json send(
       Client client, List<Map<String, Object>> events, Map<String, Boolean> flags, Retry retry) {
-    Map<String, Object> request = Json.object(
-        "tenant", client.options.tenant(), "request_id", newRequestId(), "events", events);
+    Map<String, Object> request = Json.object("request_id", newRequestId(), "events", events);
     request.putAll(flags);
 
-    long deadline = Client.deadlineAfter(client.options.writeTimeout());
-    Json written;
-    try {
-      written = client.servers.call(PATH, Json.write(request), retry, deadline,
-          exchange -> {
-            Json response = exchange.json();
-            String revision = response.get("revision").string();
-            if (revision.isEmpty() || response.get("effects").list().size() != events.size()) {
-              throw new IllegalArgumentException("it doesn't acknowledge the events");
-            }
-            client.session.sawWrite(revision, response.get("stamp").string());
-            validate(response);
-            return response;
-          });
-    } finally {
-      client.session.countWrite();
-    }
-
+    Json written = post(client, PATH, request, retry, response -> validate(response, events));
     if (!written.get("still_retracted").list().isEmpty()) {
       client.reporter.warn(retractionWarning(events.get(0)));
     }
+    requireCovered(written);
     return written;
+  }
+
+  /**
+   * Sends a write for the client's tenant, and makes later checks include it. The validator throws
+   * IllegalArgumentException for a malformed response.
+   */
+  static Json post(Client client, String path, Map<String, Object> request, Retry retry,
+      Consumer<Json> validator) {
+    var decoder = new Servers.Decoder<Json>() {
+      @Override
+      public Json decode(Exchange exchange) {
+        Json response = exchange.json();
+        if (response.get("revision").string().isEmpty()) {
+          throw new IllegalArgumentException("it has no revision");
+        }
+        client.session.sawWrite(response);
+        validator.accept(response);
+        return response;
+      }
+
+      @Override
+      public void noteError(ConsentdException error) {
+        client.session.sawWrite(error.outcome()); // a rejected write may have recorded opt-outs
+      }
+    };
+
+    request.put("tenant", client.options.tenant());
+    long deadline = Client.deadlineAfter(client.options.writeTimeout());
+    try {
+      return client.servers.call(path, Json.write(request), retry, deadline, decoder);
+    } finally {
+      client.session.countWrite();
+    }
   }
 
   private static String retractionWarning(Map<String, Object> event) {
@@ -78,12 +107,11 @@ final class Writes {
       return "the erasure has no effect, because it equals a retracted event: if it is real, "
           + "erase the id again with the current time";
     }
-    return "the opt-out has no effect, because it equals a retracted event: if it is real, "
-        + "record it again with the same time and a new source";
+    return RETRACTED_WARNING;
   }
 
   /** Fails if the policy lacks a name: the permission that the caller meant is still allowed. */
-  static void requireCovered(Json response) {
+  private static void requireCovered(Json response) {
     List<String> names = uncovered(response);
     if (names.isEmpty()) {
       return;
@@ -97,16 +125,13 @@ final class Writes {
     throw new ConsentdException("UNCOVERED", "recorded, but " + cause);
   }
 
-  static void warnOfLaterConsents(Client client, Json response) {
-    if (!response.get("later_consents").list().isEmpty()) {
-      client.reporter.warn("a later consent overrides this opt-out: if the person opted out after "
-          + "that consent, record the opt-out again without a time");
-    }
-  }
-
   /** Validates the lists inside the decoder, where a malformed one becomes a ConsentdException. */
-  private static void validate(Json response) {
+  private static void validate(Json response, List<?> events) {
+    if (response.get("effects").list().size() != events.size()) {
+      throw new IllegalArgumentException("it doesn't acknowledge the events");
+    }
     uncovered(response);
+    ignoredConsents(response);
     response.get("later_consents").list();
     response.get("still_retracted").list();
     response.get("unknown_subjects").list();
@@ -114,6 +139,12 @@ final class Writes {
 
   private static List<String> uncovered(Json response) {
     return response.get("uncovered").list().stream().map(one -> one.get("name").string()).toList();
+  }
+
+  /** Returns the server's explanations of the consents that it has ignored. */
+  private static List<String> ignoredConsents(Json response) {
+    return response.get("ignored_consents").list().stream()
+        .map(consent -> consent.get("message").string()).distinct().toList();
   }
 
   /** Returns a version 7 UUID: 48 bits of milliseconds, the version, and random bits. */
