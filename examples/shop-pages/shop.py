@@ -36,7 +36,7 @@ http = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 database = sqlite3.connect("forms.db", check_same_thread=False, isolation_level=None)
 database.execute("CREATE TABLE IF NOT EXISTS forms (id TEXT PRIMARY KEY, address, fields, at)")
 database.execute("""CREATE TABLE IF NOT EXISTS undelivered
-    (number INTEGER PRIMARY KEY AUTOINCREMENT, address, kind, permissions)""")
+    (number INTEGER PRIMARY KEY AUTOINCREMENT, address, message)""")
 stored = threading.Event()  # there is a new opt-out to deliver
 delivering = threading.Lock()  # no opt-out may be in flight while a later consent is sent
 
@@ -46,11 +46,11 @@ class BadRequest(Exception):
 
 
 class Refused(Exception):
-    """The text is consentd's reason."""
+    """consentd has rejected a request."""
 
-
-class Undeclared(Refused):
-    """The event is recorded, but the policy lacks one of its permissions."""
+    def __init__(self, status: dict[str, Any]) -> None:
+        super().__init__(status["message"])
+        self.reasons = {detail.get("reason") for detail in status["details"]}
 
 
 def call(path: str, message: dict[str, Any]) -> Any:
@@ -65,56 +65,67 @@ def call(path: str, message: dict[str, Any]) -> Any:
     except urllib.error.HTTPError as error:
         if error.code == 429 or error.code >= 500:  # a later call may succeed
             raise
-        raise Refused(json.load(error)["message"]) from error
+        raise Refused(json.load(error)) from error
 
 
 def check(address: str, permissions: list[str]) -> dict[str, bool]:
     """Returns whether each permission is allowed, after all events that were recorded so far."""
-    select = "SELECT permissions FROM undelivered WHERE address = ?"
+    select = "SELECT message FROM undelivered WHERE address = ?"
     rows = database.execute(select, [address]).fetchall()  # before consentd gets more of them
-    denied = [name for [names] in rows for name in json.loads(names)]
+    denied = [name for [message] in rows for name in json.loads(message)["refused"]]
     question = {"subject": address, "permissions": permissions,
                 "consistency": {"fully_consistent": True}}
     allowed = {}
     for result in call("/v1/check", question)["results"]:
         if "answer" not in result:
-            raise Refused(result["status"]["message"])
+            raise Refused(result["status"])
         name = result["permission"]
         allowed[name] = result["answer"]["allowed"] and name not in denied
     return allowed
 
 
-def record(address: str, kind: str, permissions: list[str], **details: Any) -> None:
-    """Records an event, which counts from its arrival unless the details have a time."""
-    event = {"subject": address, "kind": kind, "scope": {"permissions": permissions}, **details}
-    if missing := call("/v1/events", {"events": [event]})["uncovered"]:
-        names = ", ".join(permission["name"] for permission in missing)
-        raise Undeclared(f"the policy doesn't declare {names}: correct BOXES or the policy")
+def now() -> str:
+    return datetime.now(timezone.utc).isoformat()
 
 
-def record_yes(address: str, kind: str, permissions: list[str], **evidence: Any) -> None:
-    """Records a consent with the time of the click: it may arrive after a later opt-out."""
-    now = datetime.now(timezone.utc).isoformat()
-    record(address, kind, permissions, evidence=evidence, occurred_at=now, stamped=True)
+def store_form(address: str, source: str, fields: Fields) -> tuple[str, dict[str, Any]]:
+    """Stores a submission as the proof. Returns its id, and its request without the choices."""
+    form = str(uuid.uuid4())  # a repeated reference would repeat the earlier consent
+    values = form, address, json.dumps(fields), time.time()
+    database.execute("INSERT INTO forms (id, address, fields, at) VALUES (?, ?, ?, ?)", values)
+    evidence = {"notice_version": NOTICE, "method": "METHOD_WEB_FORM", "source": source,
+                "reference": f"forms/{form}"}
+    return form, {"subject": address, "submitted_at": now(), "evidence": evidence}
 
 
-def record_no(address: str, kind: str, permissions: list[str]) -> None:
+def record_form(message: dict[str, Any]) -> None:
+    """Records a form's choices. An exception means that they may not be recorded."""
+    try:
+        call("/v1/forms", message)
+    except Refused as error:
+        # After these errors, the choices are recorded, but one of them isn't in effect. A page must
+        # not say so, because anybody can enter another person's address.
+        if not error.reasons & {"NO_EFFECT", "UNCOVERED"}:
+            raise
+        traceback.print_exc()
+
+
+def refuse(address: str, permissions: list[str], source: str, fields: Fields) -> None:
     """Stores an opt-out, which applies at once. Mail programs send it once, and show no error."""
-    insert = "INSERT INTO undelivered (address, kind, permissions) VALUES (?, ?, ?)"
-    database.execute(insert, [address, kind, json.dumps(permissions)])
+    _, message = store_form(address, source, fields)
+    insert = "INSERT INTO undelivered (address, message) VALUES (?, ?)"
+    database.execute(insert, [address, json.dumps(message | {"refused": permissions})])
     stored.set()
 
 
 def deliver_opt_outs(address: str) -> None:
     """Records the stored opt-outs of an address. An opt-out that fails stays stored."""
-    select = "SELECT number, kind, permissions FROM undelivered WHERE address = ? ORDER BY number"
+    select = "SELECT number, message FROM undelivered WHERE address = ? ORDER BY number"
     rejection = None
     with delivering:
-        for number, kind, permissions in database.execute(select, [address]).fetchall():
+        for number, message in database.execute(select, [address]).fetchall():
             try:
-                record(address, kind, json.loads(permissions))
-            except Undeclared:
-                traceback.print_exc()
+                record_form(json.loads(message))
             except Refused as error:  # it mustn't delay the other opt-outs
                 rejection = error
                 continue
@@ -143,18 +154,17 @@ def grant(address: str, permissions: list[str], source: str, fields: Fields) -> 
     """Records a consent, with the stored form as its proof. Returns the id of the form."""
     deliver_opt_outs(address)  # an earlier opt-out that arrived later would cancel the consent
 
-    form = str(uuid.uuid4())  # a repeated reference would repeat the earlier consent
-    values = form, address, json.dumps(fields), time.time()
-    database.execute("INSERT INTO forms (id, address, fields, at) VALUES (?, ?, ?, ?)", values)
-    record_yes(address, "EVENT_KIND_GRANTED", permissions, notice_version=NOTICE,
-               method="METHOD_WEB_FORM", source=source, reference=f"forms/{form}")
+    form, message = store_form(address, source, fields)
+    record_form(message | {"granted": permissions})
     return form
 
 
 def confirm(address: str, permissions: list[str], form: str) -> None:
     """Confirms this form alone: anybody may have sent another one with the same address."""
-    record_yes(address, "EVENT_KIND_CONFIRMED", permissions, method="METHOD_EMAIL",
-               reference=f"forms/{form}")
+    call("/v1/events", {"events": [{
+        "subject": address, "kind": "EVENT_KIND_CONFIRMED", "scope": {"permissions": permissions},
+        "evidence": {"method": "METHOD_EMAIL", "reference": f"forms/{form}"},
+        "occurred_at": now(), "stamped": True}]})  # it may arrive after a later opt-out
 
 
 def link(page: str, form: str) -> str:
@@ -186,7 +196,7 @@ def save(address: str, fields: Fields) -> None:
     off = [name for name in BOXES if name not in fields.get("on", [])]
     ticked = [name for name in BOXES if name not in off + fields.get("was_on", [])]
     if off:  # also the boxes that were off before, or a later sale would allow these mails
-        record_no(address, "EVENT_KIND_REFUSED", off)
+        refuse(address, off, "preferences", fields)
     if ticked:  # by the person, and not by the page
         form = grant(address, ticked, "preferences", fields)
         confirm(address, ticked, form)  # the link to the page came by mail
@@ -216,7 +226,7 @@ def submit(page: str, form: str, address: str, fields: Fields) -> str:
              List_Unsubscribe_Post="List-Unsubscribe=One-Click")
         return "Welcome!"
     if page == "unsubscribe":
-        record_no(address, "EVENT_KIND_WITHDRAWN", ["newsletter/email"])
+        refuse(address, ["newsletter/email"], "unsubscribe", fields)
         return "You get no more offers and news."
     save(address, fields)
     try:

@@ -199,7 +199,7 @@ func TestShopPagesWithFormsToken(t *testing.T) {
 
 	testwait.For(t, "the withdrawal", func() bool {
 		got := clitest.Ask(t, addr, "check", anna, "newsletter/email", "--token-file", v.token)
-		return strings.Contains(got.Stdout, "WITHDRAWN")
+		return strings.Contains(got.Stdout, "REFUSED")
 	})
 }
 
@@ -247,7 +247,7 @@ func TestShopPages(t *testing.T) {
 	}
 	for range 2 { // the second consent must not be treated as a replay
 		v.submit(unsubscribe, http.StatusOK, url.Values{"List-Unsubscribe": {"One-Click"}})
-		v.want(anna, news, "DENY WITHDRAWN")
+		v.want(anna, news, refused)
 		mails := v.countMails()
 		v.submit(confirm, http.StatusBadRequest, nil)
 		if n := v.countMails(); n != mails {
@@ -256,7 +256,7 @@ func TestShopPages(t *testing.T) {
 		// Submit a preferences page that was loaded before the withdrawal, with the box still
 		// checked.
 		page := v.submit(preferences, http.StatusOK, url.Values{"on": {news}, "was_on": {news}})
-		v.want(anna, news, "DENY WITHDRAWN")
+		v.want(anna, news, refused)
 		if !strings.Contains(page, `value="`+news+`">`) { // no "checked" attribute
 			t.Errorf("page after saving is missing the unchecked newsletter checkbox: %s", page)
 		}
@@ -270,21 +270,21 @@ func TestShopPages(t *testing.T) {
 	v.shop.Wait()
 	v.restart()
 	v.startShop()
-	v.want(anna, news, "DENY WITHDRAWN")
+	v.want(anna, news, refused)
 }
 
-// TestShopPagesUndelivered unsubscribes while consentd serves checks but rejects withdrawals. The
+// TestShopPagesUndelivered unsubscribes while consentd serves checks but rejects opt-outs. The
 // shop must stop sending email and show the checkbox as unchecked.
 func TestShopPagesUndelivered(t *testing.T) {
 	t.Parallel()
 	const anna, news = "anna@example.com", "newsletter/email"
 	consentd := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		if bytes.Contains(body, []byte("EVENT_KIND_WITHDRAWN")) {
+		if bytes.Contains(body, []byte(`"refused"`)) {
 			w.WriteHeader(http.StatusServiceUnavailable)
 			return
 		}
-		_, _ = io.WriteString(w, `{"uncovered": [], "results": [
+		_, _ = io.WriteString(w, `{"results": [
 			{"permission": "newsletter/email", "answer": {"allowed": true}},
 			{"permission": "invitations/email", "answer": {"allowed": true}}]}`)
 	}))
