@@ -44,8 +44,7 @@ type GuessWarner interface {
 // the rule.
 //
 // Call ConfirmColumn before reading the first row. It scans a list only if more than one column
-// could hold the ids, and stops once the result is certain. Data read from standard input is
-// buffered until Close, and spills to a temporary file if it is large.
+// could hold the ids, and stops once the result is certain.
 func (r *Reader) ConfirmColumn(ctx context.Context, records Records, use ColumnUse) error {
 	lookup := &recordLookup{records: records, unknownIDs: map[string]struct{}{}}
 	var surveys []*columnSurvey

@@ -397,12 +397,6 @@ func (r *Reader) Reset() error {
 	return err
 }
 
-// Rewind is like Reset, and reports whether it succeeded.
-func (r *Reader) Rewind() (bool, error) {
-	err := r.Reset()
-	return err == nil, err
-}
-
 // Close closes all files. It must be called whether or not the reader was read to its end.
 func (r *Reader) Close() error {
 	errs := []error{r.closeRows()}
