@@ -41,6 +41,7 @@ type listResult struct {
 	people   map[string][]string // the first maxShownPeople ids per reason
 	rejected []*listaudit.Row    // the first maxShownRows rejected rows
 	lists    []*checkedList
+	presumed listaudit.Presumed
 	rows     *listRows // nil for a list that can't be written back
 
 	listPeople                      // the people that an import would record
@@ -246,7 +247,28 @@ func (c *Console) decide(ctx context.Context, check *listCheck) (*listResult, er
 	if err != nil {
 		return nil, err
 	}
+	if err := c.refuseUnknownIDs(ctx, check, &result.presumed); err != nil {
+		return nil, err
+	}
 	return result, nil
+}
+
+var errUnknownIDs = errors.New("everybody is allowed, but no sampled id has a record")
+
+// refuseUnknownIDs returns errUnknownIDs if everybody may be allowed only because the ids have
+// another format than the records.
+func (c *Console) refuseUnknownIDs(
+	ctx context.Context, check *listCheck, presumed *listaudit.Presumed,
+) error {
+	if check.newIDs || !presumed.IsEverybody() {
+		return nil
+	}
+
+	areUnknown, err := presumed.AreUnknown(ctx, check.owner.client, c.o.Tenant)
+	if areUnknown {
+		return errUnknownIDs
+	}
+	return err
 }
 
 // openList opens an uploaded list, and returns an error if its id column is ambiguous. It applies
@@ -367,6 +389,7 @@ func (c *Console) decideRows(
 // add counts a row, and retains the data that the page shows.
 func (r *listResult) add(row *listaudit.Row) {
 	r.Add(row)
+	r.presumed.Add(row)
 	r.addMissing(row)
 	r.Missed.add(&row.Row)
 	r.Ignored += min(1, len(row.Ignored))

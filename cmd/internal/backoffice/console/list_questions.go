@@ -44,8 +44,11 @@ type listQuestions struct {
 	IsOpen      bool   // at least one answer is missing
 }
 
-// asksEncoding is the key in listQuestions.Asks of the question about a file's encoding.
-const asksEncoding = "Encoding"
+// The keys in listQuestions.Asks that no row error names.
+const (
+	asksEncoding = "Encoding"
+	asksNewIDs   = "NewIDs"
+)
 
 // listChoice asks for the meaning of a cell value or a column.
 type listChoice struct {
@@ -225,6 +228,10 @@ func (c *listCheck) questionsAfterError(language int) []listQuestions {
 		return []listQuestions{q}
 	}
 
+	if errors.Is(c.err, errUnknownIDs) {
+		return []listQuestions{{Asks: map[string]bool{asksNewIDs: true}, IsOpen: true}}
+	}
+
 	unreadable, hasList := errors.AsType[*lists.FileError](c.err)
 	if hasList && textfile.ProblemOf(c.err) == textfile.WrongEncoding {
 		q := c.newQuestions(unreadable.List, language)
@@ -359,6 +366,7 @@ func answerList(r *request, _ listCheck, c *listCheck) error {
 // have marked c as running, with listChecks.reserve.
 func (r *request) answeredUpload(c *listCheck) (upload, error) {
 	changed := c.upload
+	changed.newIDs = c.newIDs || r.PostForm.Has("new_ids")
 	changed.options.Lists = map[string]lists.Options{}
 	for _, name := range c.lists {
 		own := c.optionsOf(name)

@@ -72,6 +72,7 @@ type upload struct {
 	lists        []string           // list names, in form order
 	notice       uint32             // suggested notice version for a multi-file upload
 	similarGoods bool
+	newIDs       bool              // the user vouches for the format of the ids
 	given        map[string]string // the user's answers, keyed by form field
 	// columns maps a list to its candidate id columns, if the id column is ambiguous.
 	columns map[string][]string

@@ -27,19 +27,29 @@ type ColumnUse struct {
 // ConfirmColumn calls [lists.Reader.ConfirmColumn] with a server's records. The command line and
 // the console both use it, so they choose columns in the same way. Call it before New.
 func ConfirmColumn(ctx context.Context, list *lists.Reader, use ColumnUse) error {
-	// Mark the calls as optional, so that an authorization failure doesn't trigger an alert.
-	ctx = metadata.AppendToOutgoingContext(ctx, apierrors.OptionalCallHeader, "1")
-	return list.ConfirmColumn(ctx, serverRecords(use), lists.ColumnUse{
+	return list.ConfirmColumn(optional(ctx), serverRecords(use), lists.ColumnUse{
 		Permission: use.Question.Permission,
 		IsLasting:  use.IsLasting,
 		Warner:     use.Warner,
 	})
 }
 
+// optional marks calls as optional, so that an authorization failure doesn't trigger an alert.
+func optional(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, apierrors.OptionalCallHeader, "1")
+}
+
 // serverRecords implements lists.Records.
 type serverRecords ColumnUse
 
 func (s serverRecords) Count(ctx context.Context, ids []string) (int, error) {
+	reply, err := s.count(ctx, ids)
+	return int(reply.GetWithRecord()), err
+}
+
+func (s serverRecords) count(
+	ctx context.Context, ids []string,
+) (*consentv1.CountRecordsResponse, error) {
 	service := consentv1.NewRecordServiceClient(s.Server.Conn())
 	request := &consentv1.CountRecordsRequest{Tenant: s.Tenant, Subjects: ids}
 
@@ -48,7 +58,7 @@ func (s serverRecords) Count(ctx context.Context, ids []string) (int, error) {
 		reply, err = service.CountRecords(ctx, request)
 		return err
 	})
-	return int(reply.GetWithRecord()), markUnsupported(err)
+	return reply, markUnsupported(err)
 }
 
 func (s serverRecords) Check(ctx context.Context, ids []string) ([]consent.Reason, error) {
