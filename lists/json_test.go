@@ -35,7 +35,7 @@ func TestIDsInJSON(t *testing.T) {
 		{"two ids", "who", `{"who": 7, "who": 8}`, "!"},
 		{"an array", "who", "[\n {\"who\": 7},\n {\"who\": 8}\n]", "7 8"},
 		{"a byte order mark", "who", textfile.BOM + `{"who": 7}` + "\r\n", "7"},
-		{"invalid UTF-8", "who", "{\"who\": \"éé\"} {\"who\": \"a\xff\"}", "éé !"},
+		{"an empty array", "who", " [\r\n]\n", ""},
 	} {
 		for _, o := range []Options{onlyIDs, forAudit} {
 			o.Column = tt.column

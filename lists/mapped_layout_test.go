@@ -231,7 +231,7 @@ func TestEmptyCellIsNoConsent(t *testing.T) {
 	}{
 		"mapped time":     {mapping: "granted_at=Agreed", list: agreed},
 		"placeholder":     {mapping: "granted_at=Agreed", list: strings.TrimSpace(agreed) + "NULL"},
-		"unmapped time":   {list: agreed},
+		"unmapped time":   {list: strings.Replace(agreed, "Agreed", "Opt-in date", 1)},
 		"unmapped status": {list: "Mail,Status\nanna@x.org,subscribed\nben@x.org,\n"},
 		"only addresses":  {list: "Mail,City\nanna@x.org,Bonn\nben@x.org,\n", isConsent: true},
 		"all rows granted": {
@@ -244,7 +244,7 @@ func TestEmptyCellIsNoConsent(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := tableOptions(now.Add(-time.Hour), strings.Fields("subject=Mail "+tt.mapping)...)
+			o := tableOptions(now.Add(-time.Hour), strings.Fields("source=Mail subject=Mail "+tt.mapping)...)
 			o.Permission = "newsletter/email"
 			o.AllRows = tt.all
 

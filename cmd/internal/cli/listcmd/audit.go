@@ -27,6 +27,7 @@ type auditFlags struct {
 	format string
 	out    string
 	only   string
+	guard  cli.AudienceGuard
 }
 
 // NewAuditCommand returns the audit command.
@@ -52,6 +53,10 @@ allow if the name of --out ends in .jsonl, .ndjson or .json.
 
 Cells that a spreadsheet would evaluate as formulas are escaped with an apostrophe. An id is escaped
 only if it could call a function.
+
+A legitimate interest also allows ids whose format differs from the records, such as hashes. So
+audit fails if 100 or more people are allowed without a consent, and no sampled id has a record.
+Add --new-ids if the format is right.
 
 If people have several ids, pass the alias columns with --also-column. An opt-out under any of a
 person's ids applies. A cell may list several aliases, as in "a,b", {a,b} or a JSON array.`,
@@ -83,6 +88,7 @@ person's ids applies. A cell may list several aliases, as in "a,b", {a,b} or a J
 	flags.StringVar(&f.out, "out", "", "output `FILE`, or - for standard output")
 	flags.StringVar(&f.only, "only", "",
 		"set to allow to write only the rows that may be contacted, with their original columns")
+	f.guard.AddFlag(flags)
 
 	cobra.CheckErr(cmd.MarkFlagRequired("permission"))
 	f.AddSimilarGoods(cmd)
@@ -229,6 +235,11 @@ func runAudit(
 		return err
 	}
 
+	allowsEverybody := func() (bool, error) { return run.presumed.IsEverybody(), nil }
+	if err := f.guard.Check(ctx, c, server, allowsEverybody); err != nil {
+		return err
+	}
+
 	if writer != nil {
 		if err := writer.Flush(); err != nil {
 			return err
@@ -241,7 +252,6 @@ func runAudit(
 	}
 
 	tableflags.ReportWarnings(c, list)
-	c.ReportUnknownIDs(ctx, server, &run.sample, cli.OptOutsMissed)
 	return reportAudit(c, f, list, &out, run.notes)
 }
 
@@ -265,7 +275,7 @@ type auditRun struct {
 	writer   *listaudit.Writer // nil without --out
 	out      *AuditOutput
 	notes    auditNotes
-	sample   cli.IDSample
+	presumed listaudit.Presumed
 }
 
 // add counts a row, reports it if it was rejected or only partly used, and writes it to the output.
@@ -277,7 +287,11 @@ func (r *auditRun) add(row *listaudit.Row, done, total int64) error {
 
 	switch {
 	case row.Rejected == nil:
-		r.sample.Add(row.Subject)
+		r.presumed.Add(row)
+		r.flags.guard.IDs.Add(row.Subject)
+		for _, alias := range row.AlsoKnownAs {
+			r.flags.guard.Aliases.Add(alias)
+		}
 		if row.LeftOut != nil {
 			r.progress.Messagef("%s", partialText(row.Row))
 		}

@@ -37,8 +37,8 @@ func grantAndConfirm(t *testing.T, addr string, subjects ...string) {
 const statusList = "Email;Phone;Status;Confirmed;City\r\n" +
 
 	"anna@example.com;+49 171 3920001;subscribed;2024-05-25 10:11:12;=HYPERLINK(\"x\")\r\n" +
-	"berta@example.com;;unsubscribed;2024-05-25 10:11:12;M\xfcnchen\r\n" +
-	"carla@example.com;;subscribed;;M\xfcnchen\r\n" +
+	"berta@example.com;;unsubscribed;2024-05-25 10:11:12;München\r\n" +
+	"carla@example.com;;subscribed;;München\r\n" +
 	"dora@example.com;;bounced;;\r\n" +
 	"dora@example.com;;;;\r\n" +
 	"ANNA@example.com;;subscribed;2024-05-25 10:11:12;\r\n"

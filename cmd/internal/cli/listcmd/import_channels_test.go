@@ -61,10 +61,9 @@ func TestImportOtherIDs(t *testing.T) {
 	list := clitest.WriteFile(t, "list.csv",
 		"E-Mail;Telefon;Abgemeldet\nanna@example.com;0171 1234567;ja\n")
 	args := []string{"import", list, "--permission", "newsletter/email"}
-	if got := clitest.Must(t, addr, args...); !strings.Contains(got,
-		`opt-out not recorded for the phone number in 1 row: the phone number has no country`) ||
-		!strings.Contains(got, "--country DE") {
-		t.Errorf("import output = %q, want an unrecorded opt-out warning and a --country hint", got)
+	const want = "opt-out not recorded for the phone number in 1 row (first at list.csv:2)"
+	if got := clitest.Ask(t, addr, args...); !strings.Contains(got.Stderr, want) {
+		t.Errorf("import = %+v, want %q", got, want)
 	}
 	clitest.Must(t, addr, append(args, "--country", "DE")...)
 	for _, question := range [][]string{

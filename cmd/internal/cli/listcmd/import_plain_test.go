@@ -116,8 +116,13 @@ func TestPlainLists(t *testing.T) {
 		paths[export.Name()] = filepath.Join("testdata", "exports", export.Name())
 	}
 	for name, path := range paths {
-		got := clitest.Ask(t, addr, importArgs(path, "--dry-run", "--at", "2024-06-01", "--answers",
-			filepath.Join(t.TempDir(), answersName))...)
+		args := importArgs(path, "--dry-run", "--at", "2024-06-01", "--answers",
+			filepath.Join(t.TempDir(), answersName))
+		if name == "rapidmail.csv" || name == "salesforce.csv" {
+			args = append(args, "--encoding", "windows-1252")
+		}
+
+		got := clitest.Ask(t, addr, args...)
 		if got.Code != cli.ExitDone {
 			t.Errorf("import %s: exit code = %d, want 0:\n%s%s",
 				name, got.Code, got.Stdout, got.Stderr)

@@ -24,7 +24,6 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
-	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -271,40 +270,39 @@ func TestImportOverRestarts(t *testing.T) {
 	data, addr := filepath.Join(t.TempDir(), "data"),
 		"unix://"+filepath.Join(clitest.ShortDir(t), "s.sock")
 	p := clitest.Plain.ReplicaAt(t, addr, data)
-	list, feed := io.Pipe()
-	imported := make(chan clitest.Result, 1)
+
+	// Each part but the last ends with an invalid consent, whose report pauses the import.
+	const rows = 4 * chunkRows
+	const invalid = `{"subject": "x", "kind": "GRANTED"}` + "\n"
+	list := clitest.EventLines("part-0", rows) + invalid + clitest.EventLines("part-1", rows) +
+		invalid + clitest.EventLines("part-2", rows)
+
+	var stdout bytes.Buffer
+	stderr := &pausingWriter{at: "rejected:", pauses: make(chan struct{})}
+	code := make(chan int, 1)
 	go func() {
-		var stdout, stderr bytes.Buffer
-		code := clitest.RunCommand(t.Context(),
+		defer close(stderr.pauses)
+		code <- clitest.RunCommand(t.Context(),
 			[]string{
 				"import", "-", "--format", "ndjson", "--addr", addr, "--timeout",
 				clitest.Timeout.String(), "-o", "json",
 			},
-			list, &stdout, &stderr, func() []string { return nil })
-		list.Close() // unblock writes to feed
-		imported <- clitest.Result{Code: code, Stdout: stdout.String(), Stderr: stderr.String()}
+			strings.NewReader(list), &stdout, stderr, func() []string { return nil })
 	}()
-	const rows = 4 * chunkRows
-	for part, stop := range []os.Signal{syscall.SIGTERM, os.Kill, nil} {
-		if _, err := io.WriteString(feed, clitest.EventLines(fmt.Sprint("part-", part),
-			rows)); err != nil {
-			t.Fatalf("failed to write to the import's stdin: %v; import result: %+v",
-				err, <-imported)
-		}
-		if stop != nil {
-			waitRecord(t, addr, fmt.Sprintf("part-%d-0", part))
-			p.Signal(t, stop)
-			p.Wait(t)
-			p = clitest.Plain.ReplicaAt(t, addr, data)
-		}
+	for _, stop := range []os.Signal{os.Kill, syscall.SIGTERM} {
+		<-stderr.pauses
+		p.Signal(t, stop)
+		p.Wait(t)
+		p = clitest.Plain.ReplicaAt(t, addr, data)
+		<-stderr.pauses
 	}
-	feed.Close()
-	got := <-imported
+
+	got := clitest.Result{Code: <-code, Stdout: stdout.String(), Stderr: stderr.String()}
 	if got.Code != cli.ExitDone {
 		t.Fatalf("import exit code = %d, want 0:\n%.2000s", got.Code, got.Stderr)
 	}
 	out := clitest.Decode[ImportOutput](t, got.Stdout)
-	if out.Rows != 3*rows || out.Written+out.Unchanged != 3*rows ||
+	if out.Rejected != 2 || out.Written+out.Unchanged != 3*rows ||
 		!strings.Contains(got.Stderr, "connection lost") {
 		t.Errorf("import = %+v, want all %d rows imported and \"connection lost\" on stderr:\n%s",
 			out, 3*rows, got.Stderr)
@@ -318,13 +316,19 @@ func TestImportOverRestarts(t *testing.T) {
 	}
 }
 
-// waitRecord waits until a subject has a record.
-func waitRecord(t *testing.T, addr, subject string) {
-	t.Helper()
-	testwait.For(t, "a record of "+subject, func() bool {
-		shown := clitest.Must(t, addr, "subject", "show", subject, "-o", "json")
-		return !strings.Contains(shown, `"record": null`)
-	})
+// pausingWriter blocks each write that contains a text, until two values are received from pauses.
+type pausingWriter struct {
+	lockedBuffer
+	at     string
+	pauses chan struct{}
+}
+
+func (w *pausingWriter) Write(p []byte) (int, error) {
+	if bytes.Contains(p, []byte(w.at)) {
+		w.pauses <- struct{}{}
+		w.pauses <- struct{}{}
+	}
+	return w.lockedBuffer.Write(p)
 }
 
 // TestImportWarnsOfNewProof imports lists repeatedly, like a nightly job. It expects a duplicate
