@@ -24,13 +24,9 @@ type Writer struct {
 }
 
 // NewWriter returns a writer for all rows, which must come from an Auditor with Options.Detailed.
-// If defused is set, spreadsheet formulas in the list's cells are escaped.
-func NewWriter(w io.Writer, list *lists.Reader, defused bool) (*Writer, error) {
-	open := lists.NewWriter
-	if defused {
-		open = lists.NewDefusedWriter
-	}
-	out, err := open(w, list, Columns()...)
+// Spreadsheet formulas in the list's cells are escaped.
+func NewWriter(w io.Writer, list *lists.Reader) (*Writer, error) {
+	out, err := lists.NewDefusedWriter(w, list, Columns()...)
 	return &Writer{out: out}, err
 }
 

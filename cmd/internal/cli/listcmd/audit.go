@@ -263,7 +263,7 @@ func (f *auditFlags) newWriter(to io.Writer, list *lists.Reader) (*listaudit.Wri
 	case f.only != "":
 		return listaudit.NewAllowedWriter(to, list)
 	case f.out != "":
-		return listaudit.NewWriter(to, list, true)
+		return listaudit.NewWriter(to, list)
 	}
 	return nil, nil // a nil writer is valid
 }

@@ -149,7 +149,9 @@ func TestReportsEscapeFormulas(t *testing.T) {
 	if got := pipeTable(t, addr, table, "segment reco --in -"); got.Stdout != allowed {
 		t.Errorf("segment = %+v, want stdout %q", got, allowed)
 	}
-	for _, command := range []string{"segment reco --in -", "audit - --permission reco --format csv"} {
+	for _, command := range []string{
+		"segment reco --in - --only all", "audit - --permission reco --format csv",
+	} {
 		path := filepath.Join(t.TempDir(), "report.csv")
 		got := pipeTable(t, addr, table, command+" --out "+path)
 		text, err := os.ReadFile(path)
@@ -202,7 +204,9 @@ func TestTruncatedGzipLeavesNoOutput(t *testing.T) {
 	packed := packGzip(t, strings.Repeat(strings.Repeat("u", 50)+"\n", 5000))
 	out := filepath.Join(t.TempDir(), "allowed.csv")
 
-	for _, command := range []string{"segment reco --in -", "audit - --permission reco"} {
+	for _, command := range []string{
+		"segment reco --in - --only all", "audit - --permission reco",
+	} {
 		got := pipeTable(t, addr, packed[:len(packed)-1], command+" --column 1 --out "+out)
 		_, err := os.Stat(out)
 		if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "truncated") ||
