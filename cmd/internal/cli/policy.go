@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/lib/suggest"
+	"github.com/consentd/consentd/internal/lib/yamlfile"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/impact"
 	"github.com/consentd/consentd/internal/rules/policy"
@@ -96,15 +96,13 @@ func (c *Context) ReadPolicy(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer in.Close() //nolint:errcheck // read-only
-	document, err := io.ReadAll(io.LimitReader(in, MaxPolicyBytes+1))
-	if len(document) > MaxPolicyBytes {
-		return nil, fmt.Errorf("%s exceeds the policy size limit of 1 MiB", path)
-	}
-	return document, err
-}
 
-// MaxPolicyBytes is the size limit of a policy document.
-const MaxPolicyBytes = 1 << 20
+	document, err := yamlfile.Read(in)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return document, nil
+}
 
 // CheckPolicy parses a policy locally. Unlike server errors, its errors include the file name and
 // line numbers.

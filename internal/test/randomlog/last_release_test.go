@@ -108,7 +108,13 @@ func (l *generator) writeUseAfterRandomSteps() {
 	}
 	unproven := eventFor(event.Granted, all...)
 	unproven.Evidence.Reference = "unproven"
-	confirmed := writeOf(eventFor(event.Confirmed, all...))
+	confirmed := func(l *generator, id, other store.Key) {
+		given := l.provenConsent(all...)
+		confirmation := eventFor(event.Confirmed, all...)
+		confirmation.Evidence.Reference = oneOf(l, "", given.Evidence.Reference)
+		writeOf(given)(l, id, other)
+		writeOf(confirmation)(l, id, other)
+	}
 
 	var steps []storyStep
 	if l.oneIn(8) {
@@ -119,7 +125,7 @@ func (l *generator) writeUseAfterRandomSteps() {
 		steps = append(steps, writeOf(child), proven, wait(3*day), writeTour)
 	}
 	for range 5 {
-		steps = append(steps, oneOf(l, proven, proven, proven, confirmed, confirmed,
+		steps = append(steps, oneOf(l, proven, confirmed, confirmed, confirmed,
 			writeOf(unproven), writeLink,
 			writeOf(eventFor(oneOf(l, event.Withdrawn, event.Suppressed, event.Objected))),
 			writeOf(event.Event{Kind: event.Objected, Objection: event.ObjectionMarketing}),

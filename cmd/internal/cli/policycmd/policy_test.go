@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/yamlfile"
 	"github.com/consentd/consentd/internal/test/clitest"
 )
 
@@ -54,7 +55,7 @@ func TestPolicyValid(t *testing.T) {
 	}).Run(t); got.Code != cli.ExitDone {
 		t.Errorf("policy validate from stdin = %+v, want success", got)
 	}
-	for _, text := range []string{"", "purposes: [", strings.Repeat("#", cli.MaxPolicyBytes+1)} {
+	for _, text := range []string{"", "purposes: [", strings.Repeat("#", yamlfile.MaxBytes+1)} {
 		if got := clitest.Run(
 			t, "policy", "validate", clitest.WriteFile(t, "policy.yaml", text),
 		); got.Code != cli.ExitFailed {
