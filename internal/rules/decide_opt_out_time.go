@@ -7,7 +7,7 @@ import (
 )
 
 // OptedOutAt returns the time of the latest opt-out in r that can deny the permission, or zero.
-// Other systems delete the person's data from before that time. It doesn't allocate.
+// Other systems keep the person's data from before that time out of training. It doesn't allocate.
 //
 // A later consent never clears the time. Revoking an objection, a suppression or a guardian's
 // refusal does, and so do overriding grounds. Expiries, invalidations, restrictions and bounces

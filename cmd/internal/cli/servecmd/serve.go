@@ -490,7 +490,7 @@ func (r *replica) printDev() error {
   export CONSENTD_ADDR=%s
   consentd check anna@example.com %s
   consentd record grant anna@example.com %[2]s --notice-version %d \
-      --method web_form --source sign-up --proof forms/1
+      --method web_form --source sign-up --proof "forms/$(date +%%s)"
   consentd check anna@example.com %[2]s --explain
   curl -s http://%[4]s/v1/check -H 'Content-Type: application/json' \
       -d '{"subject": "anna@example.com", "permissions": ["%[2]s"]}'
