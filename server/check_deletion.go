@@ -99,7 +99,8 @@ func (s *permissionService) startDeletionCall(
 	}
 	permission := tenant.Policy.Permission(r.GetPermission())
 	if permission == nil {
-		return nil, nil, rpcerror.UnknownPermission(tenant, r.GetPermission())
+		subject := r.GetOwners()[0].GetSubject()
+		return nil, nil, rpcerror.UnknownPermission(tenant, r.GetPermission(), subject)
 	}
 
 	now := view.Interval(s.Now())

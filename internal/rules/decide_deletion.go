@@ -43,6 +43,7 @@ func NewDeletionDecider(
 	// check, whose data an opt-out of advertising must not delete.
 	if !isAdvertising(p) {
 		d.permission.MayBeMarketing = false
+		d.permission.Unclassified = false
 		d.permission.SameAddress = nil
 	}
 	return d

@@ -46,8 +46,7 @@ var sweptPeople = []struct {
 		name:    "refused in one of two browsers while logged out",
 		events:  []string{"grant emil 30", "grant c2 30", "grant c3 30", "refuse c2 10"},
 		logins:  "emil:c2 emil:c3",
-		deleted: "emil:20 emil:5 c2:5 c3:20",
-		kept:    "c3:5",
+		deleted: "emil:20 emil:5 c2:5 c3:20 c3:5",
 	}, {
 		name:    "cookies of a withdrawn account with an integer id and no profile",
 		events:  []string{"grant 16 30", "grant c4 30", "withdraw 16 10", "grant c5 8"},
@@ -58,8 +57,8 @@ var sweptPeople = []struct {
 		name:    "withdrew and agreed again",
 		events:  []string{"grant 17 30", "grant c6 30", "withdraw 17 10", "grant 17 8"},
 		logins:  "17:c6",
-		deleted: "17:20 17:10 17:NULL c6:20",
-		kept:    "17:5 c6:5",
+		deleted: "17:20 17:10 17:NULL c6:20 c6:5",
+		kept:    "17:5",
 	}, {
 		name:    "erased and agreed again",
 		events:  []string{"grant finn 30", "erase finn 10", "grant finn 8"},
@@ -74,8 +73,8 @@ var sweptPeople = []struct {
 		name:    "a cookie refused before the account consented",
 		events:  []string{"grant c8 30", "refuse c7 10", "grant hugo 8"},
 		logins:  "hugo:c7 hugo:c8",
-		deleted: "hugo:20 c7:5",
-		kept:    "hugo:5 c8:5",
+		deleted: "hugo:20 c7:5 c8:5",
+		kept:    "hugo:5",
 	}, {
 		name:   "renewed a consent, or was never asked",
 		events: []string{"grant ida 30", "grant ida 8"},
@@ -105,9 +104,18 @@ var sweptPeople = []struct {
 		logins: "max:c13 max:c14",
 		kept:   "max:20 c13:20 c14:20",
 	}, {
-		name:    "a suppression hides a restriction",
-		events:  []string{"restrict nina 10", "suppress nina 9"},
-		deleted: "nina:20",
+		name:   "a suppression doesn't hide a restriction",
+		events: []string{"restrict nina 10", "suppress nina 9"},
+		kept:   "nina:20",
+	}, {
+		name:   "other spellings of restricted people",
+		events: []string{"withdraw ola@example.com 10", "withdraw 18 10", "restrict c15 9"},
+		logins: "ola@example.com:c15 18.0:c15",
+		kept:   "Ola@Example.com:20 18:20",
+	}, {
+		name:    "an id that looks like a formula",
+		events:  []string{"withdraw =1+1 10"},
+		deleted: "=1+1:20",
 	},
 }
 
@@ -192,6 +200,12 @@ func TestDeletingProfilesPage(t *testing.T) {
 
 	want("misspelled permission", sweep("recommendations/web", "recomendations"),
 		"UNKNOWN_PERMISSION", "")
+	want("times in milliseconds", sweep("created_at FROM", "created_at * 1000 FROM"),
+		"convert it to Unix seconds", "")
+	want("times as text", sweep("created_at FROM", "date(created_at, 'unixepoch') FROM"),
+		"convert it to Unix seconds", "")
+	want("lower limit", sweep("import os\n", "import os\nos.environ['MAX_DELETIONS'] = '3'\n"),
+		"refusing to delete", "")
 	want("crash", sweep(`"profiles.db")`, `"profiles.db")`+crashSweep), "exit status 9", "")
 
 	// The outage begins later each time, until a run ends before it.
@@ -212,8 +226,41 @@ func TestDeletingProfilesPage(t *testing.T) {
 
 	site.record(t, "unrestrict lena 1")
 	optedOut += " lena:20"
-	want("end of a restriction", sweep("\ntimes =", replaceRow+"times ="), "deleted: ", optedOut)
+	want("end of a restriction", sweep("\nanswers =", replaceRow+"answers ="), "deleted: ", optedOut)
 	want("next run", sweep(), "deleted: 1 ", optedOut+" c12:20")
+}
+
+// insertRows takes a query for rows of profiles, and one for rows of logins.
+const insertRows = `
+with sqlite3.connect("profiles.db") as db:
+    db.execute("""CREATE TEMP TABLE numbers AS WITH RECURSIVE series(n) AS (
+        SELECT 1 UNION ALL SELECT n + 1 FROM series WHERE n < 1001) SELECT n FROM series""")
+    db.execute("INSERT INTO profiles %s")
+    db.execute("INSERT INTO logins %s")
+`
+
+// TestDeletingProfilesPageLimits checks the limit of deletions, and the ids that get no answer.
+func TestDeletingProfilesPageLimits(t *testing.T) {
+	t.Parallel()
+	site := newRecommenderSite(t, "Run checks, filter segments")
+	site.record(t, "withdraw anna 10", "withdraw ben 10", "refuse c1 10")
+	recipe := strings.ReplaceAll(fragments(t, "docs/deleting-profiles.md", "python")[0],
+		"127.0.0.1:7436", site.api)
+
+	tables := createTables + fmt.Sprintf(insertRows,
+		"SELECT 'anna', NULL, '' FROM numbers WHERE n <= 60 UNION ALL "+
+			"SELECT 'c' || n, NULL, '' FROM numbers UNION ALL VALUES ('ben', NULL, '')",
+		"SELECT 'guest', 'c' || n FROM numbers UNION ALL VALUES ('ben', 1e18)")
+	const reasons = "reasons: {'WITHDRAWN': 1, 'NO_ANSWER': 1002}"
+
+	got := site.python(t, tables+recipe)
+	if want := "refusing to delete 60 of 1062 rows, " + reasons; !strings.HasPrefix(got, want) {
+		t.Errorf("output of the first run = %q, want %q", got, want)
+	}
+	got = site.python(t, "import os\nos.environ['MAX_DELETIONS'] = '60'\n"+recipe)
+	if want := "deleted: 60 " + reasons + "\n"; got != want {
+		t.Errorf("output with MAX_DELETIONS = %q, want %q", got, want)
+	}
 }
 
 // rowsByCase maps each of the rows to the name of its case in sweptPeople.

@@ -63,7 +63,8 @@ func (c *Context) ReportUnknownIDs(
 	reply, err := c.countRecords(ctx, server, sample)
 	if err != nil {
 		cause, _ := c.ErrorText(err)
-		c.ReportSkippedIDCheck(cause, use)
+		c.Messagef("consentd: warning: skipped the check of the id format. If your application "+
+			"uses a different id format, %s. Cause: %s", use.consequence, cause)
 		return false
 	}
 
@@ -138,12 +139,6 @@ func (g *AudienceGuard) Check(
 	}
 	return errors.New("everybody is allowed, but no sampled id has a record, so opt-outs may be " +
 		"missed: pass the ids as they were recorded, or add --new-ids if their format is right")
-}
-
-// ReportSkippedIDCheck warns that ReportUnknownIDs couldn't compare a list's ids with the records.
-func (c *Context) ReportSkippedIDCheck(cause string, use SampleUse) {
-	c.Messagef("consentd: warning: skipped the check of the id format. If your application uses a "+
-		"different id format, %s. Cause: %s", use.consequence, cause)
 }
 
 // unknownText returns the number of ids without a record, such as "995 of 1000 sampled ids".

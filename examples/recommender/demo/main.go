@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"flag"
 	"fmt"
 	"io"
@@ -95,7 +96,7 @@ func consent(visitor string) *consentv1.Event {
 			NoticeVersion: 3,
 			Method:        consentv1.Method_METHOD_WEB_FORM,
 			Source:        "privacy page",
-			Reference:     "forms/" + visitor,
+			Reference:     "forms/" + rand.Text(),
 		},
 	}
 }

@@ -32,7 +32,7 @@ type Policy struct {
 	Version int64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	// Changes with each version.
 	Etag string `protobuf:"bytes,3,opt,name=etag,proto3" json:"etag,omitempty"`
-	// The YAML document, exactly as submitted.
+	// The YAML document as submitted, with its booleans in lowercase.
 	Document string                 `protobuf:"bytes,4,opt,name=document,proto3" json:"document,omitempty"`
 	PutAt    *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=put_at,json=putAt,proto3" json:"put_at,omitempty"`
 	Revision string                 `protobuf:"bytes,6,opt,name=revision,proto3" json:"revision,omitempty"`

@@ -52,7 +52,7 @@ var methodAccess = map[string]access{
 		roles:  importRoles | callers.Forms | callers.ErasePerson,
 		writes: true,
 	},
-	consentv1.RecordService_RecordForm_FullMethodName: { // a yes needs more: see AuthorizeEvents
+	consentv1.RecordService_RecordForm_FullMethodName: { // a consent needs more: see checkMessage
 		roles:  callers.Record | callers.Forms | callers.Refuse,
 		writes: true,
 	},

@@ -2,14 +2,12 @@ package checkcmd
 
 import (
 	"compress/gzip"
-	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/iotest"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
@@ -56,7 +54,7 @@ func TestKeepColumns(t *testing.T) {
 			[]string{"n,id\na,3\nb,2\n\"c,\n\"\"d\",1\n\ne,3\nf,2.0\ng,NA\nh,4,5\ni,'=7\n"},
 			"n,id\na,3\n\"c,\n\"\"d\",1\ne,3\n"},
 		{"nobody allowed", "--column id", []string{"id,n\n2,a\n"}, "id,n\n"},
-		{"delimiter and encoding", "--column id --only allow",
+		{"delimiter and encoding", "--column id --only allow --encoding windows-1252",
 			[]string{"id;city\r\n1;K\xf6ln\r\n2;Kiel\r\n"}, "id;city\r\n1;K\xf6ln\r\n"},
 		{"no header", "--column 1 --delimiter ::", []string{"1::5\n2::4\n"}, "1::5\n"},
 		{"other columns have no meaning", "--column id",
@@ -64,7 +62,7 @@ func TestKeepColumns(t *testing.T) {
 			"id,unsubscribed\n1,yes\n3,perhaps\n"},
 		{"aliases in several files", "--column id --also-column device",
 			[]string{"id,device\n1,\n3,=a\n", gzipped("id,device\n1,2\n4,\n")},
-			"id,device\n3,=a\n4,\n"},
+			"id,device\n3,'=a\n4,\n"},
 		{"JSON with different keys", "--column u.id",
 			[]string{
 				`{"u": {"id": 9007199254740993}, "x": [1.0, null, "=<"]}` + "\n" + `{"u":{"id":2}}`,
@@ -103,7 +101,7 @@ func TestKeepColumnsEscapesLikeAudit(t *testing.T) {
 	list := clitest.WriteFile(t, "list.csv", "id,=n\n=1+1,=A1\n3,-0.5\n4,-1+A1\n5,-inf\n")
 
 	for permission, last := range map[string]string{"reco": "-inf", "orders/email": "'-inf"} {
-		want := "id,'=n\n=1+1,'=A1\n3,-0.5\n4,'-1+A1\n5," + last + "\n"
+		want := "id,'=n\n'=1+1,'=A1\n3,-0.5\n4,'-1+A1\n5," + last + "\n"
 		got := clitest.Must(t, addr, "segment", permission, "--in", list, "--column", "id",
 			"--keep-columns")
 		audited := clitest.Must(t, addr, "audit", list, "--permission", permission,
@@ -195,21 +193,20 @@ func TestSegmentUsageErrorsNameTheFlag(t *testing.T) {
 // TestKeepColumnsFailsHalfWay checks that a failure leaves neither a file nor a partial row.
 func TestKeepColumnsFailsHalfWay(t *testing.T) {
 	t.Parallel()
-	env := clitest.SettingsFor(t, startWithObjectors(t))
-	table := "n,id\n" + numberedRows("some text,customer-%d\n", 20_000)
+	addr := startWithObjectors(t)
+
+	// The file lacks the end of its last gzip block.
+	table := gzipped("n,id\n" + numberedRows("some text,customer-%d\n", 60_000))
 	filterTo := func(out string) string {
-		in := io.MultiReader(strings.NewReader(table), iotest.ErrReader(errors.New("disk failed")))
-		args := append(keepColumnsArgs(t, "--column id --in -"), "--out", out)
-		var stdout, stderr strings.Builder
-		code := clitest.RunCommand(t.Context(), args, in, &stdout, &stderr,
-			func() []string { return env })
-		if code != cli.ExitFailed || !strings.Contains(stderr.String(), "disk failed") {
-			t.Errorf("segment --out %s = %d, %q, want the read error", out, code, stderr.String())
+		args := keepColumnsArgs(t, "--column id", table[:len(table)-100])
+		got := clitest.Ask(t, addr, append(args, "--out", out)...)
+		if got.Code != cli.ExitFailed {
+			t.Errorf("segment --out %s = %d, %q, want the read error", out, got.Code, got.Stderr)
 		}
-		return stdout.String()
+		return got.Stdout
 	}
 
-	if got := filterTo("-"); !strings.HasSuffix(got, "\n") {
+	if got := filterTo("-"); got != "" && !strings.HasSuffix(got, "\n") {
 		t.Errorf("output ends with %q, want a whole row", got[max(0, len(got)-40):])
 	}
 
@@ -228,9 +225,10 @@ func TestKeepColumnsReportsEscapedCells(t *testing.T) {
 		{"allowed rows", "", "id,a,b\n1,-0.12;0.33,+5%\n2,=A1,=A2\n3,x,=A3\n", "escaped 3 cells "},
 		{"header", "", "id,=a\n1,x\n", "escaped 1 cell "},
 		{"JSON summary", "-o json", "id,a\n1,+5%\n", "escaped 1 cell "},
-		{"many chunks", "", "id,a\n" + numberedRows("%d,+5%%\n", 12_000), "escaped 12000 cells "},
+		{"many chunks", "--new-ids", "id,a\n" + numberedRows("%d,+5%%\n", 12_000), "escaped 12000 cells "},
 		{"only a denied row", "", "id,a\n1,x\n2,=A1\n", ""},
-		{"ids, numbers and escaped cells", "", "id,a\n=1+1,-0.5\n3,'=A1\n", ""},
+		{"ids, numbers and escaped cells", "", "id,a\n-7a,-0.5\n3,'=A1\n", ""},
+		{"id that is a formula", "", "id,a\n=1+1,x\n", "escaped 1 cell "},
 		{"JSON Lines", "", `{"id":1,"=a":"+5%"}`, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

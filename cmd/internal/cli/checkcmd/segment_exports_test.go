@@ -140,7 +140,7 @@ func TestNoObjectorInExports(t *testing.T) {
 
 		list := tool.write(ids)
 		got := clitest.Call{
-			Args:  []string{"segment", "reco", "--in", "-", "--out", decided},
+			Args:  []string{"segment", "reco", "--in", "-", "--only", "all", "--out", decided},
 			Stdin: list, Env: clitest.SettingsFor(t, addr),
 		}.Run(t)
 		if got.Code == cli.ExitFailed && tool.mayBeRefused {
@@ -247,29 +247,32 @@ func TestWatchOfChangedID(t *testing.T) {
 func TestSegmentToCSV(t *testing.T) {
 	t.Parallel()
 	addr := startWithObjectors(t, 2)
-	list := clitest.WriteFile(t, "ids.csv", "user_id,n\n1,\n2,\nNA,\n\"a,b\",\n=1+1,\n")
-	out := filepath.Join(t.TempDir(), "allowed.csv")
-	args := []string{"segment", "reco", "--in", list, "--out", out}
-	const note = "has all 5 rows, including the 1 denied: add --only allow"
+	list := clitest.WriteFile(t, "ids.csv", "user_id,n\n1,\n2,\n\"a,b\",\n=1+1,\n-7a,\n'-7b,\n")
 
-	if got := clitest.Must(t, addr, args...); !strings.Contains(got, note) {
-		t.Errorf("summary = %q, want %q", got, note)
-	}
-	asJSON := clitest.Ask(t, addr, append(args, "-o", "json")...)
-	if clitest.Decode[segmentOutput](t, asJSON.Stdout).Denied != 1 ||
-		!strings.Contains(asJSON.Stderr, note) {
-		t.Errorf("segment -o json = %+v, want %q on standard error", asJSON, note)
-	}
+	const allowed = ",ALLOW,LEGITIMATE_INTEREST\n"
+	const all = "subject,decision,reason\n1" + allowed + "2,DENY,OBJECTED\n\"a,b\"" + allowed +
+		"'=1+1" + allowed + "-7a" + allowed + "''-7b" + allowed
+	for _, tt := range []struct {
+		out, flags, want, message string
+		code                      int
+	}{
+		{"a.csv", "--only allow", "subject\n1\n\"a,b\"\n'=1+1\n-7a\n'-7b\n", "before 1 id", 0},
+		{"a.csv", "--only all", all, "", 0},
+		{"a.txt", "--only ALL", all, "", 0},
+		{"a.csv", "", "earlier", "choose the rows", cli.ExitUsage},
+		{"a.CSV", "-o json", "earlier", "choose the rows", cli.ExitUsage},
+		{"a.csv", "--only deny", "earlier", "must be allow or all", cli.ExitUsage},
+		{"a.csv", "--only all --keep-columns", "earlier", "only the allowed", cli.ExitUsage},
+	} {
+		out := clitest.WriteFile(t, tt.out, "earlier")
+		args := append(strings.Fields("segment reco "+tt.flags), "--in", list, "--out", out)
+		got := clitest.Ask(t, addr, args...)
 
-	summary := clitest.Must(t, addr, append(args, "--only", "allow")...)
-	const want = "subject\n1\n\"a,b\"\n=1+1\n"
-	if got, err := os.ReadFile(out); string(got) != want || strings.Contains(summary, "--only") {
-		t.Errorf("segment --only allow wrote %q, %v with summary %q, want %q and no --only hint",
-			got, err, summary, want)
-	}
-
-	if got := clitest.Ask(t, addr, append(args, "--only", "deny")...); got.Code != cli.ExitUsage {
-		t.Errorf("segment --only deny = %+v, want a usage error", got)
+		text, _ := os.ReadFile(out)
+		if got.Code != tt.code || string(text) != tt.want || !strings.Contains(got.Stderr, tt.message) {
+			t.Errorf("segment %s = %+v with %s = %q, want %d, %q and %q",
+				tt.flags, got, tt.out, text, tt.code, tt.message, tt.want)
+		}
 	}
 }
 
@@ -311,7 +314,7 @@ func TestOutputReplacesNoInput(t *testing.T) {
 		{"segment", "reco", "--in", filepath.Dir(second)},
 		{"audit", filepath.Dir(second), "--permission", "reco"},
 	} {
-		got := clitest.Ask(t, addr, append(args, "--out", second)...)
+		got := clitest.Ask(t, addr, append(args, "--only", "allow", "--out", second)...)
 		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "is an input file") {
 			t.Errorf("consentd %q = %+v, want a usage error", args, got)
 		}

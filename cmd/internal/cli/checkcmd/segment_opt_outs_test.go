@@ -1,9 +1,9 @@
 package checkcmd
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -54,7 +54,32 @@ func TestOptOutTimes(t *testing.T) {
 		"spellings": {
 			flags: "--column id",
 			in:    "id\nAnna@X.org\n16.0\n+16505550104\n-7a\n",
-			want:  "Anna@X.org" + march + "16.0" + march + "+16505550104" + march + "-7a" + march,
+			want: "Anna@X.org" + march + "16.0" + march + "16" + march + "+16505550104" + march +
+				"-7a" + march,
+		},
+		"padding": {
+			in:   " 17\n 16\nu1 \n",
+			want: `" 16"` + march + "16" + march + "u1 " + march + "u1" + march,
+		},
+		"padding with aliases": {
+			flags: aliases,
+			in:    "id,a,b\n 16,c1 ,\n",
+			want:  `" 16"` + march + "16" + march + "c1 " + march + "c1" + march,
+		},
+		"guessed parts": {
+			flags: aliases,
+			in:    "id,a,b\nu1,MacBook Pro (2),\"{\"\"(dev-3,17)\"\"}\"\n2,,\n17,,\n",
+			want:  "u1" + march + "MacBook Pro (2)" + march + `"(dev-3,17)"` + march,
+		},
+		"guessed part with its own opt-out": {
+			flags: aliases,
+			in:    "id,a,b\nlate,Pixel (16),\n",
+			want:  "16" + march + "late" + april + "Pixel (16)" + april,
+		},
+		"digits of a number": {
+			flags: aliases,
+			in:    "id,a,b\nu1,\"12,345\",\n",
+			want:  "u1" + march + `"12,345"` + march + "12345" + march,
 		},
 		"formulas": {
 			flags:   "--column id",
@@ -217,8 +242,8 @@ func (everybodyOptedOut) CheckSegment(stream consentv1.PermissionService_CheckSe
 	}
 }
 
-// TestOptOutTimesTakeConstantMemory compares the live heap after a tenth of the input with the live
-// heap at its end. It isn't parallel, because other tests would add to the heap.
+// TestOptOutTimesTakeConstantMemory compares the live heap after a tenth of the output with the live
+// heap near its end. It isn't parallel, because other tests would add to the heap.
 func TestOptOutTimesTakeConstantMemory(t *testing.T) {
 	testlong.Skip(t)
 	env := clitest.SettingsFor(t, clitest.StartFake(t, func(s *grpc.Server) {
@@ -226,32 +251,37 @@ func TestOptOutTimesTakeConstantMemory(t *testing.T) {
 	}))
 
 	const tenth = 50_000
-	var heaps [10]int64
-	stdin, input := io.Pipe()
-	defer stdin.Close()
-	go func() {
-		defer input.Close()
-		for i := range heaps {
-			io.WriteString(input, numberedRows(fmt.Sprintf("customer-%d-%%d\n", i), tenth))
-
-			var stats runtime.MemStats
-			runtime.GC()
-			runtime.ReadMemStats(&stats)
-			heaps[i] = int64(stats.HeapAlloc)
-		}
-	}()
+	in := clitest.WriteFile(t, "ids.txt", numberedRows("customer-%d\n", 10*tenth))
+	out := &heapMeter{every: tenth}
 
 	var stderr strings.Builder
-	args := strings.Fields("segment reco --opt-out-times --in - --column 1 --no-header")
-	code := clitest.RunCommand(t.Context(), args, stdin, io.Discard, &stderr,
+	args := append(strings.Fields("segment reco --opt-out-times --column 1 --no-header --in"), in)
+	code := clitest.RunCommand(t.Context(), args, strings.NewReader(""), out, &stderr,
 		func() []string { return env })
 	if code != cli.ExitDone || !strings.Contains(stderr.String(), "500000 ids with an opt-out") {
 		t.Fatalf("segment = %d, %q, want a time for every id", code, stderr.String())
 	}
 
 	// The pending rows vary by about 2 MB, and a retained id takes over 32 bytes.
-	const limit = 16 * 9 * tenth
-	if growth := heaps[9] - heaps[0]; growth > limit {
-		t.Errorf("live heap grew by %d bytes, want at most %d: %v", growth, limit, heaps)
+	const limit = 16 * 8 * tenth
+	if growth := out.heaps[8] - out.heaps[0]; growth > limit {
+		t.Errorf("live heap grew by %d bytes, want at most %d: %v", growth, limit, out.heaps)
 	}
+}
+
+// heapMeter discards its input, and measures the live heap at regular numbers of lines.
+type heapMeter struct {
+	every, lines int
+	heaps        []int64
+}
+
+func (m *heapMeter) Write(p []byte) (int, error) {
+	m.lines += bytes.Count(p, []byte("\n"))
+	if m.lines/m.every > len(m.heaps) {
+		var stats runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&stats)
+		m.heaps = append(m.heaps, int64(stats.HeapAlloc))
+	}
+	return len(p), nil
 }

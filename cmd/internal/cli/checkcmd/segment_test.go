@@ -58,8 +58,8 @@ func TestSegment(t *testing.T) {
 
 	users := clitest.WriteFile(t, "users.csv", "Name;Id\nA;anna\nB;berta\n")
 	decided := filepath.Join(t.TempDir(), "decided.csv")
-	clitest.Must(t, addr, "segment", "newsletter/post", "--in", users, "--column", "Id", "--out",
-		decided)
+	clitest.Must(t, addr, "segment", "newsletter/post", "--in", users, "--column", "Id",
+		"--only", "all", "--out", decided)
 	text, err := os.ReadFile(decided)
 	const wantText = "subject,decision,reason\n" +
 		"anna,DENY,NO_RELATIONSHIP\nberta,ALLOW,LEGITIMATE_INTEREST\n"
@@ -204,7 +204,7 @@ func TestSegmentWithAliases(t *testing.T) {
 		}
 	}
 	decided := filepath.Join(t.TempDir(), "decided.csv")
-	got = clitest.Run(t, append(args, "-o", "json", "--out", decided)...)
+	got = clitest.Run(t, append(args, "-o", "json", "--only", "all", "--out", decided)...)
 	out := clitest.Decode[segmentOutput](t, got.Stdout)
 	want := segmentOutput{
 		Permission: "newsletter/email", Subjects: 7, Allowed: 2, Denied: 2, Unusable: 3,
@@ -314,7 +314,7 @@ func TestSegmentWarnsOfJSONName(t *testing.T) {
 	for name, want := range map[string]bool{
 		"a.jsonl": true, "a.NDJSON": true, "a.json": true, "a.txt": false, "a.json.csv": false,
 	} {
-		got := clitest.Ask(t, addr, "segment", "newsletter/email", "--in", in,
+		got := clitest.Ask(t, addr, "segment", "newsletter/email", "--in", in, "--only", "allow",
 			"--out", filepath.Join(t.TempDir(), name))
 		if got.Code != cli.ExitDone || strings.Contains(got.Stderr, "not JSON") != want {
 			t.Errorf("segment --out %s: has warning = %t, want %t and exit code 0: %+v",
