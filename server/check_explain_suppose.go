@@ -132,7 +132,7 @@ func supposedEvents(
 			return nil, rpcerror.Invalid(field+".subject",
 				"must be empty or equal to the subject field of the request")
 		}
-		if err := convert.FitPolicy(&ev, tenant); err != nil {
+		if err := convert.FitPolicy(&ev, subject, tenant); err != nil {
 			return nil, rpcerror.PrefixField(field, err)
 		}
 

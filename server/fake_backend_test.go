@@ -335,15 +335,7 @@ func (m *memoryBackend) PersonEvents(
 	return backend.PersonEvents{
 		IDs:         [][]backend.RecordedEvent{events},
 		LacksLinked: own.HasLinks(),
-		Overrides:   unknownOverrides{},
 	}, err
-}
-
-// unknownOverrides assumes that a later event may have overridden any opt-out.
-type unknownOverrides struct{}
-
-func (unknownOverrides) Last(*policy.Tenant, event.Kind, *policy.Permission) consent.Time {
-	return event.MaxTime
 }
 
 // PastRecord treats every history as too long, so explanations list no events.

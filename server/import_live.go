@@ -7,6 +7,7 @@ import (
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
@@ -23,6 +24,10 @@ func (s *importSession) writeMessage(ctx context.Context, m *importMessage) erro
 
 	var links, rest, erasures []importRow
 	for _, row := range m.rows {
+		for i := range row.events {
+			convert.CorrectDate(&row.events[i].Event)
+		}
+
 		switch row.events[0].Event.Kind {
 		case event.Linked:
 			links = append(links, row)
@@ -109,7 +114,7 @@ func (s *importSession) mayOverrideRow(
 	}), nil
 }
 
-// writeSteps corrects clock skew in each group of rows and writes it, one group at a time.
+// writeSteps corrects and amends each group of rows and writes it, one group at a time.
 func (s *importSession) writeSteps(
 	ctx context.Context, m *importMessage, steps ...[]importRow,
 ) error {
@@ -120,11 +125,32 @@ func (s *importSession) writeSteps(
 		if err := s.correctClockSkew(ctx, m.target, rows); err != nil {
 			return err
 		}
+		amendRows(ctx, m.target, rows)
 		if err := s.writeAll(ctx, m, rows); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// amendRows amends the events of rows as if they were one write: see write_amend.go.
+func amendRows(ctx context.Context, t *writeTenant, rows []importRow) {
+	var events []event.SubjectEvent
+	for _, row := range rows {
+		events = append(events, row.events...)
+	}
+	amended := (&amender{target: t}).amend(ctx, events)
+
+	first, doubts := 0, amended.doubts
+	for r := range rows {
+		end := first + len(rows[r].events)
+		rows[r].events = amended.events[first:end:end]
+		for ; len(doubts) > 0 && doubts[0].event < end; doubts = doubts[1:] {
+			doubts[0].event -= first
+			rows[r].doubts = append(rows[r].doubts, doubts[0])
+		}
+		first = end
+	}
 }
 
 // correctClockSkew lets an opt-out override a recorded consent dated up to five minutes later, and

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -28,24 +27,6 @@ const sitePolicy = bannerPolicy + `
 `
 
 var gpc = &consentv1.Signals{Gpc: true}
-
-// hookedNode runs a one-shot hook before or after the next Preview call. At that point RecordSignal
-// has already read the history.
-type hookedNode struct {
-	*cluster.Node
-	before, after atomic.Pointer[func()]
-}
-
-func (n *hookedNode) Preview(ctx context.Context, w backend.Write) (backend.WriteResult, error) {
-	if hook := n.before.Swap(nil); hook != nil {
-		(*hook)()
-	}
-	result, err := n.Node.Preview(ctx, w)
-	if hook := n.after.Swap(nil); hook != nil {
-		(*hook)()
-	}
-	return result, err
-}
 
 // site is a test cluster that uses sitePolicy.
 type site struct {
@@ -148,9 +129,8 @@ func TestRedundantSignals(t *testing.T) {
 	s.leader, s.followers = startCluster(t)
 	s.leader.put(t, sitePolicy)
 
-	t.Run("write no entry", s.repeatsWriteNothing)
-	t.Run("write no entry for unrelated events", s.unrelatedEventsRenewNothing)
-	t.Run("follow a concurrent write", s.interleavings)
+	t.Run("write only renewals", s.repeatsWriteOnlyRenewals)
+	t.Run("override the consent of an alias", s.overridesAlias)
 	t.Run("apply to the next owner of an id", s.nextOwnerOptsOut)
 	t.Run("outlast the undo of an import", s.importedOptOutLasts)
 	t.Run("leave a retry its first result", s.retryGetsFirstResult)
@@ -159,7 +139,7 @@ func TestRedundantSignals(t *testing.T) {
 	t.Run("need a quorum", s.needsQuorum)
 }
 
-func (s site) repeatsWriteNothing(t *testing.T) {
+func (s site) repeatsWriteOnlyRenewals(t *testing.T) {
 	var never time.Time
 	click := agreedAt.Add(9 * time.Hour)
 	tomorrow := time.Now().UTC().Truncate(24*time.Hour).AddDate(0, 0, 1)
@@ -173,23 +153,25 @@ func (s site) repeatsWriteNothing(t *testing.T) {
 		name    string
 		signals *consentv1.Signals
 		at      time.Time
+		renews  bool
 	}{
-		{"gpc", gpc, never},
-		{"do-not-sell", &consentv1.Signals{Gpp: "DBABBg~BVUAAABY.QA"}, never},
-		{"refusal", stringOf(refused, agreedAt), never},
-		{"new-refusal", stringOf(refused, tomorrow), never},
-		{"dated-refusal", stringOf(refused, agreedAt), click},
-		{"consent", stringOf(agreed, agreedAt), never},
-		{"dated-consent", stringOf(agreed, agreedAt), click},
-		{"consent-and-gpc", &consentv1.Signals{TcString: agreed, Gpc: true}, never},
+		{"gpc", gpc, never, true},
+		{"do-not-sell", &consentv1.Signals{Gpp: "DBABBg~BVUAAABY.QA"}, never, true},
+		{"refusal", stringOf(refused, agreedAt), never, false},
+		{"new-refusal", stringOf(refused, tomorrow), never, true},
+		{"dated-refusal", stringOf(refused, agreedAt), click, false},
+		{"consent", stringOf(agreed, agreedAt), never, false},
+		{"dated-consent", stringOf(agreed, agreedAt), click, false},
+		{"consent-and-gpc", &consentv1.Signals{TcString: agreed, Gpc: true}, never, true},
 	} {
 		for name, b := range servers {
 			subject := tt.name + "-" + name
 			first := b.signal(subject, tt.signals, tt.at)
 
 			var repeat *consentv1.RecordSignalResponse
-			if b.writes(func() { repeat = b.signal(subject, tt.signals, tt.at) }) {
-				t.Errorf("%s: replayed signal appended a log entry, want none", subject)
+			writes := b.writes(func() { repeat = b.signal(subject, tt.signals, tt.at) })
+			if writes != tt.renews {
+				t.Errorf("%s: replay appended a log entry: %t, want %t", subject, writes, tt.renews)
 			}
 
 			recorded := repeat.GetRecorded()
@@ -207,106 +189,20 @@ func (s site) repeatsWriteNothing(t *testing.T) {
 	}
 }
 
-func (s site) unrelatedEventsRenewNothing(t *testing.T) {
-	b := countedServerOf(t, s.leader, false)
-	var never time.Time
-	today := time.Now().UTC().Truncate(24 * time.Hour)
-	must[*consentv1.PutPolicyResponse](t)(b.policies.PutPolicy(background(t),
-		&consentv1.PutPolicyRequest{Tenant: "other", Document: sitePolicy}))
-
-	ordinaryTraffic := func() {
-		stranger := uuid.NewString()
-		b.signal(stranger, stringOf(refused, agreedAt), never)
-		b.signal(stranger, stringOf(agreed, today), time.Now())
-		b.write(t, newGrant(stranger, "newsletter/email"), linkOf(stranger, stranger+"-cookie"),
-			linkOf("regular", "regular-cookie"))
-		b.write(t, unlinkOf(stranger), unlinkOf("regular"))
-
-		elsewhere := events(newGrant(stranger, "ads"))
-		elsewhere.Tenant = "other"
-		must[*consentv1.WriteEventsResponse](t)(b.records.WriteEvents(background(t), elsewhere))
-	}
-
-	view := func() { b.signal("regular", gpc, never) }
-	view()
-	ordinaryTraffic()
-	if b.writes(view) {
-		t.Error("replayed signal appended a log entry after unrelated writes, want none")
-	}
-
-	// The other id may belong to the same person, so the signal is recorded once more to override
-	// that consent.
+// overridesAlias repeats a signal after a consent under another id, which may be the same person's.
+func (s site) overridesAlias(t *testing.T) {
+	b := banner{s.leader, t}
+	b.signal("regular", gpc, time.Time{})
 	b.send(newGrant("stranger", "ads"))
-	view()
+	for range 5 {
+		b.signal("regular", gpc, time.Time{})
+	}
+
 	if !s.denies(t, "stranger", "regular") {
 		t.Error("Check() after a consent and a repeated GPC signal = ALLOW, want DENY")
 	}
-	if b.writes(view) {
-		t.Error("replayed signal appended a log entry after the opt-out was renewed, want none")
-	}
-}
-
-// interleavings commits a write after a repeated signal has read the history but before it returns.
-// That signal may be ordered before the write, but the next signal must be ordered after it.
-func (s site) interleavings(t *testing.T) {
-	var never time.Time
-	node := &hookedNode{Node: s.followers[0].node}
-	o := optionsOf(node.Node)
-	o.Records = node
-	b := serverWith(t, s.followers[0], o)
-
-	for _, tt := range []struct {
-		name       string
-		concurrent func(cookie, customer string) []*consentv1.Event
-		mayAllow   bool
-	}{
-		{"consent", func(_, customer string) []*consentv1.Event {
-			return []*consentv1.Event{newGrant(customer, "ads")}
-		}, true},
-		{"consent-and-link", func(cookie, customer string) []*consentv1.Event {
-			return []*consentv1.Event{newGrant(customer, "ads"), linkOf(customer, cookie)}
-		}, true},
-		{"link", func(cookie, customer string) []*consentv1.Event {
-			return []*consentv1.Event{linkOf(customer, cookie)}
-		}, false},
-		{"unlink", func(cookie, _ string) []*consentv1.Event {
-			return []*consentv1.Event{unlinkOf(cookie)}
-		}, false},
-		{"erasure", func(cookie, _ string) []*consentv1.Event {
-			return []*consentv1.Event{eventOf(cookie, consentv1.EventKind_EVENT_KIND_ERASED)}
-		}, false},
-	} {
-		hooks := map[string]*atomic.Pointer[func()]{"before": &node.before, "after": &node.after}
-		for when, hook := range hooks {
-			cookie, customer := "cookie-"+tt.name+when, "customer-"+tt.name+when
-			b.signal(cookie, gpc, never)
-			b.write(t, linkOf(cookie, cookie+"-device"))
-
-			// This consent applies until the signal is repeated.
-			banner{s.leader, t}.send(newGrant(customer, "ads"))
-			b.signal(cookie, gpc, never)
-
-			hook.Store(new(func() {
-				request := events(tt.concurrent(cookie, customer)...)
-				reply, err := s.leader.records.WriteEvents(background(t), request)
-				if err != nil {
-					t.Error(err)
-				}
-				b.decides(t, cookie, "ads", atLeast(reply.GetRevision()))
-			}))
-			b.signal(cookie, gpc, never)
-			if hook.Load() != nil {
-				t.Fatalf("%s: repeated RecordSignal() did not call Preview", cookie)
-			}
-			if !tt.mayAllow && !s.denies(t, customer, cookie) {
-				t.Errorf("%s: Check() after the concurrent signal = ALLOW, want DENY", cookie)
-			}
-
-			b.signal(cookie, gpc, never)
-			if !s.denies(t, customer, cookie) {
-				t.Errorf("%s: Check() after the next signal = ALLOW, want DENY", cookie)
-			}
-		}
+	if got := b.historyLength("regular"); got != 4 {
+		t.Errorf("history has %d events, want the first and the last copy of two objections", got)
 	}
 }
 
@@ -332,36 +228,19 @@ func (s site) nextOwnerOptsOut(t *testing.T) {
 }
 
 // importedOptOutLasts checks that a signal survives the undo of an import that contained the same
-// opt-out. The undo runs either after the signal or between its history read and its preview.
+// opt-out.
 func (s site) importedOptOutLasts(t *testing.T) {
-	node := &hookedNode{Node: s.leader.node}
-	o := optionsOf(node.Node)
-	o.Records = node
-	b := serverWith(t, s.leader, o)
+	b := banner{s.leader, t}
+	b.send(newGrant("imported", "ads"))
+	undo := importObjections(t, s.leader.node, "imported")
+	if !s.denies(t, "imported") {
+		t.Fatal("Check() after importing objections = ALLOW, want DENY")
+	}
 
-	for _, isConcurrent := range []bool{false, true} {
-		subject := fmt.Sprint("imported-", isConcurrent)
-		b.send(newGrant(subject, "ads"))
-		undo := importObjections(t, s.leader.node, subject)
-		if !s.denies(t, subject) {
-			t.Fatal("Check() after importing objections = ALLOW, want DENY")
-		}
-
-		if isConcurrent {
-			node.before.Store(&undo)
-		}
-		b.signal(subject, gpc, time.Time{})
-		if node.before.Load() != nil {
-			t.Fatal("repeated RecordSignal() did not call Preview")
-		}
-		if !isConcurrent {
-			undo()
-		}
-
-		if !s.denies(t, subject) {
-			t.Errorf("Check(%s) after undoing the import = ALLOW, want DENY from the signal",
-				subject)
-		}
+	b.signal("imported", gpc, time.Time{})
+	undo()
+	if !s.denies(t, "imported") {
+		t.Error("Check() after undoing the import = ALLOW, want DENY from the signal")
 	}
 }
 

@@ -94,10 +94,6 @@ func TestReplayedSignals(t *testing.T) {
 			b.signal(cookie, optOut, never)
 			first := b.historyLength(cookie)
 			b.signal(cookie, optOut, never)
-			if got := b.historyLength(cookie); got != first {
-				t.Errorf("history length after a replay with no consent in between = %d, want %d",
-					got, first)
-			}
 
 			b.send(occurred(grant(customer, "ads"), time.Now()))
 			if !b.allows(customer, cookie) {

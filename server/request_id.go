@@ -41,6 +41,14 @@ func (c *sharedState) requestID(
 	return backend.RequestID(id), nil
 }
 
+// requestTime returns the time in a request id, or zero if it isn't a UUIDv7.
+func requestTime(id backend.RequestID) consent.Time {
+	if !id.HasTime() {
+		return 0
+	}
+	return consent.Time(binary.BigEndian.Uint64(id[:]) >> 16)
+}
+
 // newRequestID returns a UUIDv7. It uses cluster time if a view is available, because the local
 // clock may be wrong.
 func (c *sharedState) newRequestID(ctx context.Context) (backend.RequestID, error) {

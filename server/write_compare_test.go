@@ -47,7 +47,7 @@ func TestWriteComparison(t *testing.T) {
 		}
 	}
 	again := grant(anna, "recommendations/web")
-	again.Evidence.Reference, again.OccurredAt = "forms/2", nil
+	again.Evidence.Reference, again.OccurredAt = "forms/2", ago(time.Minute)
 	opened := write(false, again, withdrawal("new")).GetComparison()
 	if opened.GetOpened().GetPeople() != 1 || opened.GetOpened().GetRefused() != 1 ||
 		!opened.GetSubjects()[1].GetIsNew() {

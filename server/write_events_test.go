@@ -35,7 +35,8 @@ func TestEmptyScope(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := newHTTPRig(t)
-			event := `{"subject": "` + anna + `", "kind": "` + tt.kind + `"` + tt.scope + `}`
+			event := `{"subject": "` + anna + `", "kind": "` + tt.kind + `"` + tt.scope +
+				`, "evidence": {"reference": "forms/1"}}`
 			reply, body := r.do(t, r.request(t, http.MethodPost, "/v1/events",
 				`{"events": [`+event+`]}`))
 			if !tt.refused {

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
@@ -13,19 +14,22 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// An event that equals a retracted one stays retracted, so that a sync can't bring a mistake back.
-// But Anna's real opt-out may have been retracted along with the wrong ones. Resending it then
-// leaves her allowed, and its sender has to learn that.
+// The fold keeps an event that equals a retracted one retracted. But Anna's real opt-out may have
+// been retracted along with the wrong ones, and resending it must deny. So the server moves such an
+// opt-out by a millisecond before it writes it: see retractedHistory.renew.
 //
-// The effect can't say so, because an opt-out that is merely older than another is Superseded too.
-// The server therefore reads the history after the write. Like the other warnings, the lookup is
-// best effort, and involves neither the log nor the other replicas.
+// Erasures, undated events and the rows of a file stay retracted, and their sender has to learn
+// that. The effect can't say so, because an opt-out that is merely older than another is Superseded
+// too. The server therefore reads the history after the write. Like the other warnings, the lookup
+// is best effort, and involves neither the log nor the other replicas.
 
 // retractedFinder finds the blocking events of one write that stay retracted.
 type retractedFinder struct {
 	histories   historyReader
 	tenantAfter tenantAfterWrite
 	stamp       consent.Time // the time of the write
+	// isRetry is set if the effects are those of an earlier attempt, which a retraction may follow.
+	isRetry bool
 
 	read map[string]*retractedHistory // by subject
 }
@@ -33,10 +37,12 @@ type retractedFinder struct {
 func (t *writeTenant) newRetractedFinder(
 	result *backend.WriteResult, tenantAfter tenantAfterWrite,
 ) *retractedFinder {
+	isPreview := result.Records != nil
 	return &retractedFinder{
 		histories:   t.shared.histories,
 		tenantAfter: tenantAfter,
 		stamp:       result.Stamp,
+		isRetry:     !isPreview && result.Revision.Index <= t.index,
 	}
 }
 
@@ -45,7 +51,8 @@ func (f *retractedFinder) among(
 	ctx context.Context, events []event.SubjectEvent, effects []event.Effect,
 ) (list []*consentv1.StillRetracted) {
 	for i := 0; i < len(effects) && len(list) < maxReported; i++ {
-		if effects[i] != event.Superseded || !events[i].Event.IsDenial() {
+		mayBeRetracted := effects[i] == event.Superseded || f.isRetry
+		if !mayBeRetracted || !events[i].Event.IsDenial() {
 			continue
 		}
 		history := f.historyOf(ctx, events[i].Subject)
@@ -151,6 +158,25 @@ func (h *retractedHistory) originalOf(sent event.Event, arrival consent.Time) ev
 		}
 	}
 	return sent
+}
+
+// renew moves an event that equals a retracted one to the nearest time at which it doesn't. The
+// date stays the same, because it orders the refusal in a TC string.
+func (h *retractedHistory) renew(e *event.Event, arrival consent.Time) {
+	original := h.originalOf(*e, arrival)
+	if !h.isRetracted[original.ID()] {
+		return
+	}
+
+	step := consent.Time(1)
+	at := original.OccurredAt.Std()
+	if endsDay := at.Add(time.Second).Day() != at.Day(); endsDay {
+		step = -1
+	}
+	e.OccurredAt, e.Replaces = original.OccurredAt, 0
+	for h.isRetracted[e.ID()] {
+		e.OccurredAt += step
+	}
 }
 
 // hasReplacement reports whether another event does all that a retracted event would do. Once

@@ -22,7 +22,7 @@ func (r *rig) retractOldest(t *testing.T, subject string, kind consentv1.EventKi
 	r.write(t, retraction(subject, history[i]))
 }
 
-// TestStillRetracted retracts a refusal, records other events, and sends a second event.
+// TestStillRetracted retracts an undated refusal, records other events, and sends a second event.
 func TestStillRetracted(t *testing.T) {
 	const (
 		refused   = consentv1.EventKind_EVENT_KIND_REFUSED
@@ -31,6 +31,7 @@ func TestStillRetracted(t *testing.T) {
 	)
 	type events = []*consentv1.Event
 	refusal := dated(refused, 2*time.Hour, phone)
+	refusal.Undated = true
 	resent := func(kind consentv1.EventKind, permission string) *consentv1.Event {
 		e := eventOf(anna, kind, permission)
 		e.OccurredAt, e.Evidence = refusal.GetOccurredAt(), &consentv1.Evidence{Source: "resent"}
@@ -104,6 +105,7 @@ func TestStillRetractedOmitsConsentsAndReinstatedEvents(t *testing.T) {
 func TestStillRetractedIsLimited(t *testing.T) {
 	r := newRig(t)
 	withdrawal := dated(consentv1.EventKind_EVENT_KIND_WITHDRAWN, time.Hour)
+	withdrawal.Undated = true
 	r.write(t, withdrawal)
 	r.retractOldest(t, anna, withdrawal.GetKind())
 

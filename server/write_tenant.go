@@ -21,6 +21,7 @@ type writeTenant struct {
 	tenant *policy.Tenant // nil if the tenant is unknown
 	newest bool           // loaded with full consistency
 	now    consent.Time   // cluster time when the tenant was loaded
+	index  uint64         // the Raft index of the state that it was loaded from
 }
 
 // writeTenantOf validates a tenant name and loads the tenant for a write.
@@ -55,6 +56,7 @@ func (t *writeTenant) load(ctx context.Context, c consent.Consistency) error {
 
 	t.tenant = view.Tenants[t.name]
 	t.newest = c.Full
+	t.index = view.Revision.Index
 	t.now = t.shared.views.ClusterTime(view)
 	return nil
 }

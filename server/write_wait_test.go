@@ -135,7 +135,8 @@ func TestWaitForWithoutDeadline(t *testing.T) {
 	})
 }
 
-// TestWaitForRefuses checks that nothing is written if the requested wait can't succeed.
+// TestWaitForRefuses checks that a call fails at once, with its opt-outs recorded, if
+// the requested wait can't succeed.
 func TestWaitForRefuses(t *testing.T) {
 	everywhere := consentv1.WaitFor_WAIT_FOR_EVERYWHERE
 	tests := []struct {
@@ -162,10 +163,10 @@ func TestWaitForRefuses(t *testing.T) {
 				w := newWriteCall(t, tt.bound)
 				took, err := w.write(ctx, tt.request)
 				s := wantError(t, err, tt.code, tt.reason)
-				if n := len(w.memory.writeSizes()); n != 0 && tt.reason != "INVALID_ARGUMENT" ||
-					took != 0 {
-					t.Errorf("rejected call made %d writes and took %s, want no writes and "+
-						"no delay", n, took)
+				isRecorded := len(w.memory.writeSizes()) > 0
+				if want := tt.code == codes.InvalidArgument; isRecorded != want || took != 0 {
+					t.Errorf("rejected call wrote its opt-out: %t and took %s, want %t and no "+
+						"delay", isRecorded, took, want)
 				}
 				if info, ok :=
 					s.Details()[0].(*errdetails.ErrorInfo); tt.reason == "DEADLINE_TOO_SHORT" &&

@@ -5,62 +5,45 @@ import (
 	"github.com/consentd/consentd/internal/rules/event"
 )
 
-// This file finds the events that the server marks as replays before it writes them. Anna consents
-// on Monday, and opts out on Tuesday. On Wednesday the CRM resends her consent with the time of
-// the row's last change. The fold trusts an explicit time, so the server sets Stamped instead.
+// This file answers the questions with which the server recognizes a replay before it writes it.
+// Anna consents on Monday, and opts out on Tuesday. On Wednesday the CRM resends her consent with
+// the time of the row's last change. The fold trusts an explicit time, so the server sets Stamped.
 //
 // The fold then treats the event like any other without an explicit time. Nothing here is part of
 // a rules version, so stored events keep their meaning.
 
-// ResendsEnded reports whether e is a consent that repeats, with a later time, the reference of a
-// consent that a blocking event has ended.
-//
-// It compares short hashes, so it may rarely be true of a new reference. Such a consent still
-// applies from its own time when it is Stamped, because the fold finds no original.
-func (r Record) ResendsEnded(e *event.Event, names *event.Names) bool {
+// BlockedAt returns the time of the latest blocking event that a later consent to the permission
+// may override, or zero.
+func (r Record) BlockedAt(permission event.NameID, names *event.Names) consent.Time {
 	f := foldState{record: r, c: FoldContext{Names: names}}
-	return r.resends(e, names, func(permission event.NameID) consent.Time {
-		return max(f.blockedAt(permission), r.lastErasure())
-	})
+	return max(f.blockedAt(permission), r.LastErasure())
 }
 
-// ResendsErased is like ResendsEnded, but considers only erasures.
-func (r Record) ResendsErased(e *event.Event, names *event.Names) bool {
-	return r.resends(e, names, func(event.NameID) consent.Time { return r.lastErasure() })
-}
+// LastErasure returns the time of the latest erasure under this id or a linked one, or zero.
+func (r Record) LastErasure() consent.Time { return max(r.ErasedAt(), r.subjectTime(otherErased)) }
 
-// resends reports whether e has an explicit time, and repeats a submission from before that time
-// and before the permission's endedAt.
-func (r Record) resends(
-	e *event.Event, names *event.Names, endedAt func(permission event.NameID) consent.Time,
+// MayHaveSubmitted reports whether a consent with the reference may have been given at or before
+// until.
+//
+// It may rarely be true of a new reference, because the record keeps only short hashes of the
+// latest references. Such a consent still applies from its own time when it is Stamped, because
+// the fold finds no original in the history.
+func (r Record) MayHaveSubmitted(
+	permission event.NameID, reference string, until consent.Time,
 ) bool {
-	if len(r) == 0 || !isSubmission(e) || e.IsDenial() || e.LacksTime() {
+	if reference == "" || until == 0 {
 		return false
 	}
-
-	for _, name := range e.Scope.Permissions {
-		id := names.ID(event.PermissionName, name)
-		submittedAt, _ := r.findOriginal(id, newReferenceHash(e), endedAt(id))
-		if submittedAt != 0 && submittedAt < e.OccurredAt && !r.hasDatedGrant(id, e.OccurredAt) {
-			return true
-		}
-	}
-	return false
+	submittedAt, _ := r.findOriginal(permission, hashOfText(reference), until)
+	return submittedAt != 0 || len(r.submissionTimes()) >= maxSubmissions
 }
 
-// hasDatedGrant reports whether the record has a consent that was sent with exactly this time.
-// Resending that consent changes nothing, even if an earlier one had the same reference.
-func (r Record) hasDatedGrant(permission event.NameID, at consent.Time) bool {
-	for i, end := r.grantsOf(permission); i < end; i++ {
-		if g := r.grant(i); g.at == at && r.referenceHashOf(g)&hashLacksTime == 0 {
-			return true
-		}
-	}
-	return false
+// HasConsentSince reports whether the record has a consent to the permission that was given at or
+// after since. The consent may be expired or unconfirmed.
+func (r Record) HasConsentSince(permission event.NameID, since consent.Time) bool {
+	first, end := r.grantsOf(permission)
+	return first < end && r.grant(end-1).at >= since
 }
-
-// lastErasure returns the time of the latest erasure under this id or a linked one, or zero.
-func (r Record) lastErasure() consent.Time { return max(r.ErasedAt(), r.subjectTime(otherErased)) }
 
 // PrecedesErasure reports whether e has no explicit time, and would begin a contract with a sale
 // from before the day of the person's erasure, in every time zone.
@@ -76,3 +59,5 @@ func (r Record) PrecedesErasure(e *event.Event) bool {
 	endOfDay := sale.Reaches(0, [2]byte{}) + dayLength + dayLength/2
 	return endOfDay < r.ErasedAt()
 }
+
+func (r Record) lastErasure() consent.Time { return r.LastErasure() }

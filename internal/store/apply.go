@@ -85,7 +85,6 @@ func (s *Store) apply(index uint64, entry *decodedEntry) ([]Result, error) {
 	if txn.err != nil {
 		return nil, txn.err
 	}
-	st.observeOverrides(entry.commands, results, times.Stamp)
 	if err := applier.finish(); err != nil {
 		return nil, err
 	}

@@ -29,10 +29,7 @@ func (s *Store) PersonEvents(
 	}
 
 	own := txn.shownEvents(key, head.DueBy)
-	person := backend.PersonEvents{
-		IDs:       [][]backend.RecordedEvent{filtered(own, newFilter())},
-		Overrides: txn.state.overrides,
-	}
+	person := backend.PersonEvents{IDs: [][]backend.RecordedEvent{filtered(own, newFilter())}}
 
 	subject := txn.subject(key)
 	if subject.links == nil {
@@ -61,23 +58,6 @@ func (s *Store) PersonEvents(
 		person.IDs = append(person.IDs, filtered(events, newFilter()))
 	}
 	return person, txn.err
-}
-
-// observeOverrides raises the watermarks for an entry's writes. It skips rejected writes, which may
-// contain arbitrary permission names and would grow the watermark map without bound.
-func (st *state) observeOverrides(commands []decodedCommand, results []Result, stamp consent.Time) {
-	for i := range commands {
-		write := commands[i].Write
-		if write == nil || results[i].Err != nil {
-			continue
-		}
-
-		for j := range write.Events {
-			// Fill in missing timestamps: a retry's events aren't folded, so none were assigned.
-			ev := write.Events[j].Event.Clamped(stamp)
-			st.overrides.Observe(write.Tenant, &ev)
-		}
-	}
 }
 
 // shownEvents returns a subject's events, including retained evidence that hasn't expired by dueBy.

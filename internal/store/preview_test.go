@@ -52,33 +52,3 @@ func TestPreviewFindsRedundantWrites(t *testing.T) {
 		})
 	}
 }
-
-// TestOverridesCoverLoadedEvents checks that the override watermark covers a consent that arrived
-// in a snapshot instead of a log entry.
-func TestOverridesCoverLoadedEvents(t *testing.T) {
-	t.Parallel()
-	from := restoreTarget(t, Options{Changes: fewChanges})
-	from.mustApply(Command{Policy: &PolicyCommand{
-		Tenant: testTenant, RequestID: from.id(),
-		Document: []byte("purposes: {ads: {bases: [consent], gpc: objection}}"),
-	}})
-	consentedAt := from.write(nthKey(3), granted(0, "ads")).Stamp
-
-	to := restoreTarget(t, Options{Changes: fewChanges})
-	to.sendStream(snapshotOf(t, from.store), 1)
-	if err := to.restoreStep(RestoreCommand{Step: RestoreFinish}); err != nil {
-		t.Fatal(err)
-	}
-
-	tenant := to.store.Head().Tenants[testTenant]
-	person, err := to.store.PersonEvents(tenant, nthKey(2), func() func(*event.Event) bool {
-		return func(*event.Event) bool { return true }
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	last := person.Overrides.Last(tenant, event.Objected, tenant.Policy.Permission("ads"))
-	if last < consentedAt {
-		t.Errorf("Overrides.Last() = %v, want at least %v", last, consentedAt)
-	}
-}

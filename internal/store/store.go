@@ -18,7 +18,6 @@ import (
 	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/rules/retention"
 	"github.com/consentd/consentd/internal/store/internal/recordmem"
-	"github.com/consentd/consentd/internal/store/internal/watermark"
 )
 
 // Options configure a store. The zero value opens an in-memory store, for tests.
@@ -132,7 +131,6 @@ type state struct {
 	recount    checksumRecount
 	pseudonyms Pseudonymizer
 	histories  historyCache
-	overrides  *watermark.Watermarks
 
 	// The fields below are guarded by Store.applying.
 	meta      meta
@@ -150,7 +148,6 @@ type state struct {
 // its revision.
 func (st *state) publishInitial(head *backend.Head) {
 	st.changes.reset(head)
-	st.overrides = watermark.New(head.Stamp)
 	st.head.Store(head)
 }
 

@@ -4,7 +4,6 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // RecordedEvent is an event in the history of an id.
@@ -70,18 +69,6 @@ type PersonEvents struct {
 	IDs [][]RecordedEvent
 	// LacksLinked is set if a linked id has too many events to read.
 	LacksLinked bool
-	// Overrides tells when any subject, not just this person, may last have overridden an opt-out.
-	// It is at least as fresh as the events in IDs.
-	Overrides Overrides
-}
-
-// Overrides tracks, across all subjects, the events that may override an opt-out from a privacy
-// signal, such as a consent after a refusal in a TC string.
-type Overrides interface {
-	// Last returns a time at or after the newest event that may override an opt-out of p. optOut is
-	// the kind of opt-out: Refused for a TC string, or Objected for Global Privacy Control and "do
-	// not sell".
-	Last(t *policy.Tenant, optOut event.Kind, p *policy.Permission) consent.Time
 }
 
 // IDRecord holds the record and the events of one id, without the blocking events of other ids.

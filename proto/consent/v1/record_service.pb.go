@@ -1281,7 +1281,8 @@ type UncoveredName struct {
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// For an import: the numbers of the rows that contain the name.
 	Rows []uint64 `protobuf:"varint,3,rep,packed,name=rows,proto3" json:"rows,omitempty"`
-	// For a tenant: the cause and the remedy, to show to a developer. It is empty for other kinds.
+	// The cause and the remedy, to show to a developer instead of the name. It is set for a tenant,
+	// and for a name that may be a person's id, because the subject looks like a permission.
 	Message       string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1868,7 +1869,8 @@ func (x *Import) GetLive() bool {
 	return false
 }
 
-// ImportRow is one row of the client's file. Its events are written atomically.
+// ImportRow is one row of the client's file. Its events are written atomically, except that
+// the valid opt-outs of a rejected row are still recorded.
 type ImportRow struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The row number, chosen by the client. Numbers must be ascending.

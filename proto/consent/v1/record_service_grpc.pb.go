@@ -64,7 +64,7 @@ type RecordServiceClient interface {
 	// RecordSignal records the signals from a person's browser or app. A TC string becomes a consent
 	// or a refusal for each permission with `tcf`. If it refuses device access, it also refuses the
 	// permissions with terminal_equipment. Global Privacy Control and "do not sell" become an
-	// objection to each permission with `gpc: objection`.
+	// objection to each permission that honors them: see the policy key `gpc`.
 	//
 	// The call fails if the policy can't use any of the signals. A replayed consent adds no log
 	// entry. A repeated opt-out does, so that it overrides a consent that arrives late.
@@ -241,7 +241,7 @@ type RecordServiceServer interface {
 	// RecordSignal records the signals from a person's browser or app. A TC string becomes a consent
 	// or a refusal for each permission with `tcf`. If it refuses device access, it also refuses the
 	// permissions with terminal_equipment. Global Privacy Control and "do not sell" become an
-	// objection to each permission with `gpc: objection`.
+	// objection to each permission that honors them: see the policy key `gpc`.
 	//
 	// The call fails if the policy can't use any of the signals. A replayed consent adds no log
 	// entry. A repeated opt-out does, so that it overrides a consent that arrives late.

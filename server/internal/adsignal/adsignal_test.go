@@ -51,12 +51,8 @@ func newVisitor(t *testing.T) *visitor {
 	return &visitor{t: t, tenant: tenant, now: consent.TimeOf(monday.AddDate(0, 0, 7))}
 }
 
-// Last implements backend.Overrides. It returns 0 because no other person has events.
-func (*visitor) Last(*policy.Tenant, event.Kind, *policy.Permission) consent.Time {
-	return 0
-}
-
-// send advances the clock by a minute, records the signals and returns the number of new events.
+// send advances the clock by a minute, records the signals and returns the number of new events,
+// apart from the renewals of opt-outs.
 func (v *visitor) send(sent *consentv1.Signals) (added int) {
 	v.t.Helper()
 	v.now += consent.Time(time.Minute.Milliseconds())
@@ -65,14 +61,20 @@ func (v *visitor) send(sent *consentv1.Signals) (added int) {
 		v.t.Fatal(err)
 	}
 
-	person := backend.PersonEvents{IDs: [][]backend.RecordedEvent{v.recorded}, Overrides: v}
-	history := NewHistory(statement, v.tenant, person)
-	for _, e := range statement.Events(history) {
+	person := backend.PersonEvents{IDs: [][]backend.RecordedEvent{v.recorded}}
+	history := NewHistory(v.tenant, person)
+	events, err := statement.Events(history)
+	if err != nil {
+		v.t.Fatal(err)
+	}
+	for _, e := range events {
 		if !history.Contains(&e) {
 			index := uint64(len(v.recorded) + 1)
 			v.recorded = append(v.recorded,
 				backend.RecordedEvent{Event: e.Clamped(v.now), Stamp: v.now, Index: index})
-			added++
+			if e.Replaces == 0 {
+				added++
+			}
 		}
 	}
 

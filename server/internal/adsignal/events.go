@@ -13,14 +13,21 @@ import (
 	"github.com/consentd/consentd/server/internal/convert"
 )
 
-// Events returns the events that record the statement, each about one permission.
-func (s *Statement) Events(h *History) (events []event.Event) {
+// Events returns the events that record the statement, each about one permission. It fails if a
+// blank Publisher TC segment is the only answer, and refuses nothing.
+func (s *Statement) Events(h *History) (events []event.Event, err error) {
 	for _, answer := range s.answers {
 		p := answer.permission
 
 		switch {
 		case answer.inString == refuses:
 			events = append(events, s.refusal(p, h))
+		case answer.inString == leavesBlank:
+			// After a consent, the zeros aren't the default of a CMP that never fills the segment.
+			if h.hasStringConsent(p) {
+				events = append(events, s.refusal(p, h))
+				s.ignored &^= s.unanswered
+			}
 		case answer.objects: // an objection overrides the TC string in the same request
 		case answer.inString != answersNothing:
 			if revocation, isRevoked := s.revocation(p, h); isRevoked {
@@ -36,7 +43,11 @@ func (s *Statement) Events(h *History) (events []event.Event) {
 				s.objection(event.ObjectionUnclear, p, h))
 		}
 	}
-	return events
+
+	if len(events) == 0 {
+		return nil, s.problem
+	}
+	return events, nil
 }
 
 // stringEvent returns an event for a permission, with the TC string as its evidence.
@@ -62,22 +73,13 @@ func replayOf(recorded *event.Event, p *policy.Permission) event.Event {
 }
 
 // renewOrReplay returns the event to write for opt-out e, given the matching recorded opt-out, if
-// any. If e is newer and the recorded opt-out may have been overridden since, e is marked as its
-// renewal. Otherwise the recorded opt-out is replayed. The store keeps only the original and the
-// latest renewal.
-func (h *History) renewOrReplay(
-	e event.Event, recorded *event.Event, p *policy.Permission,
-) event.Event {
-	renewBefore := h.renewRefusalsBefore
-	if e.Kind == event.Objected {
-		renewBefore = h.renewObjectionsBefore
-	}
-
+// any. If e is newer, it is marked as a renewal, because a consent from in between may still
+// arrive. The store keeps only the original and the latest renewal.
+func renewOrReplay(e event.Event, recorded *event.Event, p *policy.Permission) event.Event {
 	switch {
 	case recorded == nil:
 		return e
-	case e.OccurredAt != 0 && e.OccurredAt <= recorded.OccurredAt,
-		renewBefore <= recorded.OccurredAt:
+	case e.OccurredAt != 0 && e.OccurredAt <= recorded.OccurredAt:
 		return replayOf(recorded, p)
 	default:
 		e.Replaces = recorded.OccurredAt
@@ -114,7 +116,7 @@ func (s *Statement) refusal(p *policy.Permission, h *History) event.Event {
 	if startOfDay(consent.TimeOf(s.tcString.At)) != startOfDay(e.OccurredAt) {
 		e.Evidence.Source += sourceDateSeparator + s.tcString.At.Format(time.DateOnly)
 	}
-	return h.renewOrReplay(e, recorded, p)
+	return renewOrReplay(e, recorded, p)
 }
 
 // objection returns the event for a Global Privacy Control or "do not sell" objection to a
@@ -139,12 +141,13 @@ func (s *Statement) objection(
 	isTimeOfString := s.tcString != (privacysignal.Evidence{})
 	if !isTimeOfString && !h.anyID(isLaterString) {
 		e.OccurredAt = s.occurredAt
+		convert.CorrectDate(&e)
 	}
 
 	isSame := func(known *event.Event) bool {
 		return isSignalObjection(known) && known.Objection == kind
 	}
-	return h.renewOrReplay(e.WithPlausibleTime(), h.currentOptOut(p, isSame), p)
+	return renewOrReplay(e.WithPlausibleTime(), h.currentOptOut(p, isSame), p)
 }
 
 // hasTimeOfClick reports whether the caller sent the time of the person's click. A midnight
@@ -353,38 +356,45 @@ func (s *Statement) isNewClickAfter(refusal *event.Event, h *History) bool {
 	return s.occurredAt > refusal.OccurredAt && !s.mayBeFromOldTab(refusal, h)
 }
 
-// Report lists written events and their effects for the response. It omits two kinds of auxiliary
+// Report lists written events and their effects in the response. It omits two kinds of auxiliary
 // events: the revocation that precedes a consent, and the profiling objection that accompanies a
-// general objection. It also returns the events in retracted, with their indexes in that list.
+// general objection. It changes the indexes in the response's warnings to those of that list.
 func Report(
-	events []event.Event, effects []consentv1.Effect, retracted []*consentv1.StillRetracted,
-) (list []*consentv1.RecordedSignal, listedRetracted []*consentv1.StillRetracted) {
+	response *consentv1.RecordSignalResponse, events []event.SubjectEvent,
+	effects []consentv1.Effect,
+) {
+	listedAt := map[uint32]uint32{}
 	for i, effect := range effects {
-		permission := events[i].Scope.Permissions[0]
-		precedesConsent := i+1 < len(events) && events[i+1].Kind == event.Granted &&
-			events[i+1].Scope.Permissions[0] == permission
-		if precedesConsent || events[i].Objection == event.ObjectionProfiling {
+		e := &events[i].Event
+		permission := e.Scope.Permissions[0]
+		precedesConsent := i+1 < len(events) && events[i+1].Event.Kind == event.Granted &&
+			events[i+1].Event.Scope.Permissions[0] == permission
+		if precedesConsent || e.Objection == event.ObjectionProfiling {
 			continue
 		}
 
-		for _, optOut := range retracted {
-			if int(optOut.GetEvent()) == i {
-				listedRetracted = append(listedRetracted, &consentv1.StillRetracted{
-					Event:      uint32(len(list)),
-					OccurredAt: optOut.GetOccurredAt(),
-				})
-			}
-		}
-
 		// Report a renewed opt-out as unchanged, because only its timestamp is new.
-		if events[i].Replaces != 0 {
+		if e.Replaces != 0 {
 			effect = consentv1.Effect_EFFECT_UNCHANGED
 		}
-		list = append(list, &consentv1.RecordedSignal{
+		listedAt[uint32(i)] = uint32(len(response.GetRecorded()))
+		response.Recorded = append(response.Recorded, &consentv1.RecordedSignal{
 			Permission: permission,
-			Kind:       consentv1.EventKind(events[i].Kind),
+			Kind:       consentv1.EventKind(e.Kind),
 			Effect:     effect,
 		})
 	}
-	return list, listedRetracted
+
+	for _, ignored := range response.GetIgnoredConsents() {
+		ignored.Event = listedAt[ignored.GetEvent()]
+	}
+
+	retracted := response.GetStillRetracted()
+	response.StillRetracted = nil
+	for _, optOut := range retracted {
+		if index, isListed := listedAt[optOut.GetEvent()]; isListed {
+			optOut.Event = index
+			response.StillRetracted = append(response.StillRetracted, optOut)
+		}
+	}
 }

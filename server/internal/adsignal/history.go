@@ -25,9 +25,6 @@ type History struct {
 	linked [][]event.Event
 	// lacksLinked is set if the linked ids have too many events to read.
 	lacksLinked bool
-	// Refusals and objections older than these cutoffs may have been overridden, so they are
-	// recorded again ("renewed") if the request repeats them.
-	renewRefusalsBefore, renewObjectionsBefore consent.Time
 
 	tenant *policy.Tenant
 	// nonStringRecords caches one record per id, built only from the blocking events that didn't
@@ -37,8 +34,8 @@ type History struct {
 }
 
 // NewHistory builds the History for one RecordSignal call. It accepts either all of the person's
-// events or the subset selected by sent.NewFilter.
-func NewHistory(sent *Statement, t *policy.Tenant, person backend.PersonEvents) *History {
+// events or the subset selected by Statement.NewFilter.
+func NewHistory(t *policy.Tenant, person backend.PersonEvents) *History {
 	own := person.IDs[0]
 	h := &History{tenant: t, own: applyingEvents(own), lacksLinked: person.LacksLinked}
 	for i := range own {
@@ -47,52 +44,12 @@ func NewHistory(sent *Statement, t *policy.Tenant, person backend.PersonEvents) 
 	for _, events := range person.IDs[1:] {
 		h.linked = append(h.linked, applyingEvents(events))
 	}
-
-	h.setRenewalTimes(sent, person.Overrides)
 	return h
 }
 
 // Contains reports whether an equal event is recorded under the id, even if it was retracted or
 // erased.
 func (h *History) Contains(e *event.Event) bool { return contains(h.all, e) }
-
-// setRenewalTimes finds the latest events that may override a refusal or an objection. Opt-outs
-// older than those must be recorded again. All permissions share the two cutoffs, so that a
-// concurrent consent can't override only some of the request's opt-outs.
-func (h *History) setRenewalTimes(sent *Statement, overrides backend.Overrides) {
-	refusals := h.lastReassignment()
-	objections := refusals
-	for _, answer := range sent.answers {
-		p := answer.permission
-		if answer.inString == refuses {
-			refusals = max(refusals, overrides.Last(h.tenant, event.Refused, p))
-		}
-		if answer.objects {
-			objections = max(objections, overrides.Last(h.tenant, event.Objected, p))
-		}
-	}
-	h.renewRefusalsBefore, h.renewObjectionsBefore = refusals, objections
-}
-
-// lastReassignment returns the latest time at which the id may have been reassigned to another
-// person, or zero. A reassignment consists of an invalidation and an unlink, and removes earlier
-// opt-outs from the record.
-func (h *History) lastReassignment() consent.Time {
-	var invalidatedAt, unlinkedAt consent.Time
-	for i := range h.own {
-		switch e := &h.own[i]; e.Kind {
-		case event.Invalidated:
-			invalidatedAt = max(invalidatedAt, e.OccurredAt)
-		case event.Unlinked:
-			unlinkedAt = max(unlinkedAt, e.OccurredAt)
-		}
-	}
-
-	if invalidatedAt == 0 {
-		return 0
-	}
-	return max(invalidatedAt, unlinkedAt)
-}
 
 // filter selects the events of one id that Statement.Events needs. A regular visitor has thousands
 // of recorded choices, and only the latest of each kind matters.
@@ -123,8 +80,6 @@ func (f *filter) wants(e *event.Event) bool {
 	case f.reference != "" && e.Evidence.Reference == f.reference:
 		// Keep all events from this TC string, however old, to detect replays.
 		return true
-	case e.Kind == event.Unlinked:
-		return f.isFirstSeen(answerKind{kind: e.Kind})
 	case !isAnswer || (e.Kind == event.Granted && e.IsDenial()):
 		return e.CoversPurpose() || mayOverride(e)
 	}
@@ -270,6 +225,13 @@ func (h *History) stringRefusal(p *policy.Permission) (last *event.Event) {
 		}
 	}
 	return last
+}
+
+// hasStringConsent reports whether a TC string has consented to p under any of the person's ids.
+func (h *History) hasStringConsent(p *policy.Permission) bool {
+	return h.anyID(func(e event.Event) bool {
+		return e.Kind == event.Granted && isFromString(&e) && e.Covers(p.Name)
+	})
 }
 
 // hasSignalObjection reports whether Global Privacy Control or "do not sell" is recorded for a

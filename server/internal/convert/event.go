@@ -56,6 +56,13 @@ func subjectEvent(
 		ev = ev.WithPlausibleTime()
 	}
 
+	if ev.IsUnfoundedRevocation() {
+		return event.SubjectEvent{}, rpcerror.Invalid("evidence.reference", "missing: without it "+
+			"or a time, this event looks like a sync's default, which would lift real opt-outs. "+
+			"Send the reference of the person's request (evidence.reference, --proof), or its "+
+			"time (occurred_at without stamped, --at)")
+	}
+
 	// Validate again with the clamped timestamp. Otherwise an event without a timestamp could carry
 	// an expired consent or a future birth date.
 	if !ev.IsDenial() {
@@ -73,8 +80,12 @@ func subjectEvent(
 		return event.SubjectEvent{}, err
 	}
 
-	err = FitPolicy(&ev, t)
-	return event.SubjectEvent{Subject: subject, Event: ev, Linked: linked}, err
+	converted := event.SubjectEvent{Subject: subject, Event: ev, Linked: linked}
+	if err := checkAddress(&converted); err != nil {
+		return event.SubjectEvent{}, err
+	}
+	err = FitPolicy(&converted.Event, subject, t)
+	return converted, err
 }
 
 // linkedIDs returns the normalized ids that an event links with its subject.
@@ -129,7 +140,7 @@ func checkLinkable(field, id string) error {
 // FitPolicy validates an event's permissions against the tenant's policy. It rejects a consent or a
 // related event for an undeclared permission, which is probably misspelled. It also removes the
 // permissions that a double opt-in confirmation can't apply to: see keepConfirmed.
-func FitPolicy(e *event.Event, t *policy.Tenant) error {
+func FitPolicy(e *event.Event, subject string, t *policy.Tenant) error {
 	if !needsDeclaredPermissions(e) {
 		return nil
 	}
@@ -139,7 +150,7 @@ func FitPolicy(e *event.Event, t *policy.Tenant) error {
 
 	for _, name := range e.Scope.Permissions {
 		if t.Policy.Permission(name) == nil {
-			return rpcerror.UnknownPermission(t, name)
+			return rpcerror.UnknownPermission(t, name, subject)
 		}
 	}
 	if e.Kind == event.Confirmed {

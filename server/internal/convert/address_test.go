@@ -1,0 +1,62 @@
+package convert
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/consentd/consentd/internal/rules/event"
+)
+
+func TestAddressInEvidence(t *testing.T) {
+	for _, tt := range []struct{ name, subject, text, want string }{
+		{"plain", "anna@example.com", "forms/anna@example.com/2", "forms/***/2"},
+		{"twice", "anna@example.com", "anna@example.com,anna@example.com", "***,***"},
+		{"uppercase", "anna@example.com", "Forms/Anna@Example.COM", "Forms/***"},
+		{"id in its own case", "Anna@example.com", "forms/anna@example.com", "forms/***"},
+		{"encoded", "anna+x@example.com", "/stop?to=anna%2Bx%40example.com", "/stop?to=***"},
+		{"partly encoded", "anna+x@example.com", "/stop/anna+x%40example.com", "/stop/***"},
+		{"Punycode", "info@bücher.example", "to/info@xn--bcher-kva.example", "to/***"},
+		{"embedded id", "mailto:anna@example.com", "forms/anna@example.com", "forms/***"},
+		{"another address", "anna@example.com", "desk@example.com", "desk@example.com"},
+		{"number", "1001", "forms/1001@shop", "forms/1001@shop"},
+		{"handle", "@anna", "forms/@anna", "forms/@anna"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			for _, evidence := range []event.Evidence{{Reference: tt.text}, {Source: tt.text}} {
+				e := event.SubjectEvent{
+					Subject: tt.subject,
+					Event:   event.Event{Kind: event.Granted, Evidence: evidence},
+				}
+				err := checkAddress(&e)
+				if (err != nil) != (tt.want != tt.text) {
+					t.Errorf("checkAddress(%+v) = %v, want an error only for the address", e, err)
+				}
+				if err != nil && strings.Contains(err.Error(), "@") {
+					t.Errorf("checkAddress(%+v) = %v, want an error without an address", e, err)
+				}
+
+				e.Event.Kind = event.Withdrawn
+				if err := checkAddress(&e); err != nil {
+					t.Errorf("checkAddress(%+v) = %v, want no error", e, err)
+				}
+				removeAddress(&e)
+				if got := e.Event.Evidence.Reference + e.Event.Evidence.Source; got != tt.want {
+					t.Errorf("evidence after removeAddress() = %q, want %q", got, tt.want)
+				}
+			}
+		})
+	}
+}
+
+// An invalid consent must still cancel a stored consent whose reference has the address.
+func TestInvalidConsentLosesItsReference(t *testing.T) {
+	e := event.SubjectEvent{Subject: "anna@example.com", Event: event.Event{
+		Kind:     event.Granted,
+		Evidence: event.Evidence{Method: event.MethodPreTicked, Reference: "anna@example.com/1"},
+	}}
+	err := checkAddress(&e)
+	removeAddress(&e)
+	if got := e.Event.Evidence.Reference; err != nil || got != "" {
+		t.Errorf("reference = %q with error %v, want neither", got, err)
+	}
+}
