@@ -8,6 +8,7 @@ import (
 	"math"
 	"net/http"
 	"net/url"
+	"strings"
 	"sync"
 	"time"
 
@@ -311,6 +312,9 @@ func (r *request) write(
 	defer func() { r.console.clock.update(reply.GetStamp(), askedAt) }()
 	if write.GetEvents()[0].GetKind() != consentv1.EventKind_EVENT_KIND_ERASED {
 		reply, err = r.session.client.Write(ctx, write)
+		if errors.Is(err, client.ErrInvalid) && strings.Contains(err.Error(), "email address") {
+			err = errAddressInProof
+		}
 		return reply, nil, err
 	}
 	reply, receipts, err := r.tenant().Erase(ctx, write)
@@ -318,6 +322,13 @@ func (r *request) write(
 		return reply, nil, err
 	}
 	return reply, &receipts[0], err
+}
+
+// errAddressInProof translates the server's rejection of a proof that has the person's address.
+var errAddressInProof = &mistakeError{
+	"The proof must not contain the person's e-mail address: write a ticket such as tickets/4471",
+	"Der Nachweis darf die E-Mail-Adresse der Person nicht enthalten: bitte ein Ticket wie " +
+		"tickets/4471 angeben",
 }
 
 // outcome returns the successful write with the given request id for the current person, or nil.

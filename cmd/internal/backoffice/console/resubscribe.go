@@ -16,6 +16,7 @@ import (
 // require an explicit revocation.
 var revocableReasons = map[consentv1.Reason]string{
 	consentv1.Reason_REASON_OBJECTED_MARKETING: "objection",
+	consentv1.Reason_REASON_UNCLASSIFIED:       "objection",
 	consentv1.Reason_REASON_OBJECTED:           "objection",
 	consentv1.Reason_REASON_WITHDRAWN:          "objection",
 	consentv1.Reason_REASON_REFUSED:            "objection",
@@ -92,6 +93,14 @@ func (r *request) findRevocations(given *consentv1.Event) error {
 		})
 		if err != nil {
 			return err
+		}
+
+		// The revocations would apply although the consent doesn't.
+		if len(reply.GetIgnoredConsents()) > 0 {
+			return r.mistake("proof",
+				"This ticket or file belongs to a consent that has ended: enter the new one's",
+				"Dieses Ticket oder Aktenzeichen gehört zu einer beendeten Einwilligung: bitte "+
+					"das der neuen angeben")
 		}
 
 		for _, answer := range denied(reply, given) {

@@ -205,6 +205,7 @@ var denialWords = map[consent.Reason]words{
 	consent.ReasonObjected:          optedOut,
 	consent.ReasonObjectedMarketing: optedOut,
 	consent.ReasonSuppressed:        optedOut,
+	consent.ReasonUnclassified:      optedOut,
 	consent.ReasonRestricted: {
 		"The use of your data had been restricted %s.",
 		"Die Nutzung Ihrer Daten war %s eingeschränkt worden.",

@@ -512,6 +512,10 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 		for _, text := range f.cli.RetractionWarnings(events, result.GetStillRetracted()) {
 			f.reportLost(line.name(), text, 1)
 		}
+		for _, ignored := range result.GetIgnoredConsents() {
+			f.cli.Messagef("consentd: %s: %s: %s", line.name(), ignored.GetPermission(),
+				ignored.GetMessage())
+		}
 		return
 	}
 

@@ -22,6 +22,16 @@ func reportEffects(ctx context.Context, c *cli.Context, w *recordWrite) {
 		return
 	}
 
+	hasEnded := func(ignored *consentv1.IgnoredConsent) bool {
+		return ignored.GetCause() == consentv1.IgnoredCause_IGNORED_CAUSE_ENDED_REFERENCE
+	}
+	if slices.ContainsFunc(w.reply.GetIgnoredConsents(), hasEnded) {
+		c.Messagef("consentd: warning: the consent is ignored, because its --proof was already " +
+			"used before an opt-out or another blocking event. If the person has consented " +
+			"again, record it with a new --proof")
+		return
+	}
+
 	var later []string
 	for _, l := range w.reply.GetLaterConsents() {
 		later = append(later, l.GetPermission()+" since "+cli.TimeCell(l.GetGivenAt()))
@@ -205,6 +215,8 @@ const (
 type uncoveredName struct {
 	Kind string `json:"kind"`
 	Name string `json:"name"`
+
+	message string // the server's text, if it has one
 }
 
 // warnUncovered prints a warning and a suggestion for each unknown name. The event is still
@@ -219,6 +231,8 @@ func warnUncovered(ctx context.Context, c *cli.Context, names []uncoveredName, i
 		switch {
 		case name.Kind == kindTenant:
 			text = cli.NoPolicyText(name.Name)
+		case name.message != "":
+			text = name.message
 		case slices.Contains(permissions, name.Name): // a confirmation with the wrong method
 			text = fmt.Sprintf("%s isn't confirmed: set --method to match the channel, such as "+
 				"sms. An email link, or a confirmation without a method, confirms only email",

@@ -1,7 +1,6 @@
 package recordcmd
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"encoding/json"
@@ -103,20 +102,19 @@ func readEventLines(in io.Reader, file, tenant string) ([]linesOfID, error) {
 	return ids, nil
 }
 
-// jsonValues returns a reader of the JSON values in a text. It detects the encoding, because
-// PowerShell's > writes UTF-16.
+// jsonValues returns a reader of the JSON values in a text. PowerShell's > writes it in UTF-16.
 func jsonValues(in io.Reader) (*textfile.Values, error) {
-	buffered := bufio.NewReaderSize(in, textfile.SampleBytes)
-	start, err := buffered.Peek(textfile.SampleBytes)
-	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
+	var file bytes.Buffer
+	_, _, err := textfile.Validate(io.TeeReader(in, &file), textfile.UTF8)
+	if invalid, found := errors.AsType[*textfile.EncodingError](err); found {
+		return nil, fmt.Errorf("line %d isn't UTF-8: save the lines as uncompressed UTF-8",
+			invalid.Line)
 	}
-	encoding, _, err := textfile.DetectEncoding(bytes.NewReader(start), "")
 	if err != nil { // the error's remedy is meant for spreadsheets
 		return nil, errors.New("unsupported file format: save the lines as uncompressed UTF-8")
 	}
 
-	text, err := textfile.NewLines(buffered, encoding, false)
+	text, err := textfile.NewLines(&file, textfile.UTF8, false)
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
 	"github.com/consentd/consentd/internal/rules/event"
@@ -17,6 +18,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
+
+// defaultZone describes the default of --timezone.
+const defaultZone = "UTC for a date; a time of day needs a zone, except in an opt-out"
 
 // recordFlags holds the flags for the record subcommands.
 type recordFlags struct {
@@ -39,9 +43,9 @@ type recordFlags struct {
 // add registers only the flags that apply to the verb's event kind, so that others are rejected.
 func (f *recordFlags) add(cmd *cobra.Command, v verb) {
 	flags := cmd.Flags()
-	flags.Func("at", "`time` of the event, such as 2026-01-10T09:00:00+01:00, \"2026-01-10 "+
-		"09:00\" or 2026-01-10 (default: now)", f.at.Set)
-	f.times.AddFlag(flags, "UTC")
+	flags.Func("at", "`time` of the event, such as 2026-01-10T09:00:00+01:00 or "+
+		"2026-01-10 (default: now)", f.at.Set)
+	f.times.AddFlag(flags, defaultZone)
 	flags.Uint32Var(&f.noticeVersion, "notice-version", 0, "version of the notice that was shown")
 	flags.Func("method",
 		"collection `method`: "+
@@ -200,8 +204,13 @@ func (f *recordFlags) setTime(ev *consentv1.Event) error {
 	facts := ev.GetAttributes()
 	revokes := facts != nil && facts.GuardianAuthorised != nil && !facts.GetGuardianAuthorised()
 	rounding := timeflag.EarliestTime
-	if timeflag.IsDenial(ev) || revokes {
+	switch {
+	case timeflag.IsDenial(ev) || revokes:
 		rounding = timeflag.LatestTime
+	case people.EventOf(ev).MayAllow():
+		if err := f.times.RequireZone(f.at); err != nil {
+			return err
+		}
 	}
 	at := f.times.Parse("--at ", f.at, rounding)
 

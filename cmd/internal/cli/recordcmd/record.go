@@ -36,6 +36,7 @@ type verb struct {
 func verbs() []verb {
 	const subject, permission = "user-42", "user-42 recommendations/web"
 	const bounce = "anna@example.com channels=email"
+	const request = " --proof tickets/512"
 	return []verb{
 		{"grant", consentv1.EventKind_EVENT_KIND_GRANTED, permissionsOnly,
 			"Record a consent",
@@ -62,7 +63,7 @@ func verbs() []verb {
 				subject + " objection=profiling --all",
 			}},
 		{"lift-objection", consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED, anyScope,
-			"Record that the person revoked an objection", []string{permission}},
+			"Record that the person revoked an objection", []string{permission + request}},
 		{"invalidate", consentv1.EventKind_EVENT_KIND_INVALIDATED, anyScope,
 			"Mark a consent as invalid, for example after an audit", []string{permission}},
 		{"evidence", consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED, permissionsOnly,
@@ -73,7 +74,7 @@ func verbs() []verb {
 		{"suppress", consentv1.EventKind_EVENT_KIND_SUPPRESSED, wholeSubject,
 			"Add the person to the suppression list", []string{subject}},
 		{"unsuppress", consentv1.EventKind_EVENT_KIND_UNSUPPRESSED, wholeSubject,
-			"Remove the person from the suppression list", []string{subject}},
+			"Remove the person from the suppression list", []string{subject + request}},
 		{"undeliverable", consentv1.EventKind_EVENT_KIND_UNDELIVERABLE, anyScope,
 			"Record that messages to the person bounce", []string{bounce}},
 		{"deliverable", consentv1.EventKind_EVENT_KIND_DELIVERABLE, anyScope,
@@ -81,7 +82,7 @@ func verbs() []verb {
 		{"restrict", consentv1.EventKind_EVENT_KIND_RESTRICTED, wholeSubject,
 			"Record a restriction of processing (Art. 18 GDPR)", []string{subject}},
 		{"unrestrict", consentv1.EventKind_EVENT_KIND_UNRESTRICTED, wholeSubject,
-			"Lift a restriction of processing", []string{subject}},
+			"Lift a restriction of processing", []string{subject + request}},
 		{"set", consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, wholeSubject,
 			"Set attributes of the person, such as country or customer status", []string{
 				"anna@example.com relationship=customer address_from_sale=true " +
@@ -91,7 +92,7 @@ func verbs() []verb {
 			}},
 		{"grounds", consentv1.EventKind_EVENT_KIND_GROUNDS_RECORDED, anyScope,
 			"Record compelling grounds that override an objection (Art. 21(1) GDPR)",
-			[]string{permission}},
+			[]string{permission + " --proof assessments/7"}},
 		{"erase", consentv1.EventKind_EVENT_KIND_ERASED, wholeSubject,
 			"Erase a person's data (Art. 17 GDPR)", []string{
 				subject,

@@ -19,6 +19,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
@@ -51,7 +52,7 @@ it refuses device access, it also refuses the permissions that have terminal_equ
 hash of the string is stored.
 
 Global Privacy Control and "do not sell" signals (CCPA) are recorded as an objection to each
-permission that has "gpc: objection". A TC string never revokes that objection.
+permission that honors them (the key gpc). A TC string never revokes that objection.
 
 An unreadable string records nothing. The error has a 'record object' command to run if the person
 opted out.`,
@@ -77,6 +78,9 @@ opted out.`,
 			if request.RequestId, err = flags.id(); err != nil {
 				return err
 			}
+			if flags.times.LacksZone(flags.at) {
+				return recordWithoutZone(cmd.Context(), c, request, flags)
+			}
 			if !flags.at.IsZero() {
 				at := flags.times.Parse("--at ", flags.at, timeflag.EarliestTime)
 				if at.After(time.Now()) {
@@ -91,11 +95,65 @@ opted out.`,
 	given.AddChoices(cmd)
 	flags.addWrite(cmd.Flags())
 	cmd.Flags().Func("at",
-		"`time` of the person's choice, such as \"2026-01-10 09:00\"; if omitted, a refusal is "+
-			"dated at the end of the string's day, and a consent overrides only refusals in "+
-			"strings from earlier days", flags.at.Set)
-	flags.times.AddFlag(cmd.Flags(), "UTC")
+		"`time` of the person's choice, such as 2026-01-10T09:00:00+01:00; if omitted, a "+
+			"refusal is dated at the end of the string's day, and a consent overrides only "+
+			"refusals in strings from earlier days", flags.at.Set)
+	flags.times.AddFlag(cmd.Flags(), defaultZone)
 	return cmd
+}
+
+// recordWithoutZone records a signal whose --at is a time of day without a zone. Opt-outs take its
+// latest reading. A signal that allows anything fails, which only the server's policy can tell.
+func recordWithoutZone(
+	ctx context.Context, c *cli.Context, request *consentv1.RecordSignalRequest, f *recordFlags,
+) error {
+	at := f.times.Parse("--at ", f.at, timeflag.LatestTime)
+	if now := time.Now(); at.After(now) {
+		at = now
+	}
+
+	// The server omits a consent whose time is on another day than its string, so the signal is
+	// also previewed without a time.
+	var allows, denies bool
+	preview := proto.CloneOf(request)
+	preview.ValidateOnly = true
+	for _, preview.OccurredAt = range []*timestamppb.Timestamp{nil, timestamppb.New(at)} {
+		reply, err := sendSignal(ctx, c, preview, f)
+		if err != nil && !allows {
+			return err
+		}
+		for _, recorded := range reply.GetRecorded() {
+			isDenial := timeflag.IsDenial(&consentv1.Event{Kind: recorded.GetKind()})
+			allows, denies = allows || !isDenial, denies || isDenial
+		}
+	}
+
+	if !allows {
+		request.OccurredAt = timestamppb.New(at)
+		return recordSignal(ctx, c, request, f)
+	}
+
+	// The opt-outs beside a consent must not be lost, and need no time.
+	if denies && !f.dryRun {
+		if _, err := sendSignal(ctx, c, request, f); err != nil {
+			return err
+		}
+		c.Messagef("consentd: the signal has opt-outs, so it was recorded as if without --at")
+	}
+	return f.times.RequireZone(f.at)
+}
+
+func sendSignal(
+	ctx context.Context, c *cli.Context, request *consentv1.RecordSignalRequest, f *recordFlags,
+) (reply *consentv1.RecordSignalResponse, _ error) {
+	err := callWrite(ctx, c, f, func(ctx context.Context, server *cli.Connection) (err error) {
+		reply, err = server.RecordSignal(ctx, request)
+		return err
+	})
+	if err != nil {
+		return nil, withSubject(c, err, request.GetSubject())
+	}
+	return reply, nil
 }
 
 // recordSignal records the choices in a consent string, and prints the result.
@@ -104,13 +162,9 @@ func recordSignal(
 	f *recordFlags,
 ) error {
 	f.times.Report(c)
-	var reply *consentv1.RecordSignalResponse
-	err := callWrite(ctx, c, f, func(ctx context.Context, server *cli.Connection) (err error) {
-		reply, err = server.RecordSignal(ctx, request)
-		return err
-	})
+	reply, err := sendSignal(ctx, c, request, f)
 	if err != nil {
-		return withSubject(c, err, request.GetSubject())
+		return err
 	}
 
 	out := signalOutput{
@@ -165,7 +219,10 @@ func recordSignal(
 		c.Messagef("consentd: nothing was written (--dry-run)")
 	}
 
-	return c.Print(out, out.table)
+	if err := c.Print(out, out.table); err != nil || len(retracted) == 0 {
+		return err
+	}
+	return cli.SilentExit(cli.ExitUncovered)
 }
 
 // withSubject fills the id into the command that the server advises for an unreadable string.
@@ -324,6 +381,7 @@ func reportStillDenied(
 		consentv1.Reason_REASON_WITHDRAWN, consentv1.Reason_REASON_REFUSED,
 		consentv1.Reason_REASON_OBJECTED, consentv1.Reason_REASON_OBJECTED_MARKETING,
 		consentv1.Reason_REASON_SUPPRESSED, consentv1.Reason_REASON_ERASED,
+		consentv1.Reason_REASON_UNCLASSIFIED,
 	}
 
 	var silent []string
@@ -339,6 +397,10 @@ func reportStillDenied(
 
 	switch {
 	case len(agreed) == 0:
+	case len(reply.GetIgnoredConsents()) > 0:
+		c.Messagef("consentd: an opt-out still applies to %s, because this consent string was "+
+			"already recorded before the person's erasure. To override it, record the string "+
+			"of a later day, or a new consent with 'consentd record grant'", joinNames(agreed))
 	case request.GetOccurredAt() == nil:
 		c.Messagef("consentd: an earlier opt-out still applies to %s. Consent strings have a "+
 			"date but no time of day. If the person consented after opting out, run the command "+
@@ -354,7 +416,7 @@ func reportStillDenied(
 	if len(silent) > 0 {
 		c.Messagef("consentd: an earlier opt-out still applies to %s, and the consent string "+
 			"doesn't override it. If the person revoked the opt-out, run 'consentd record "+
-			"lift-objection'", joinNames(silent))
+			"lift-objection' with --proof or --at", joinNames(silent))
 	}
 	return agreed
 }

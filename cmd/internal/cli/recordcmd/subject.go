@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/cmd/internal/cli/tableflags"
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -188,6 +189,7 @@ that spelling, because an application may have recorded events under it.`,
 		"include records that were retained after an erasure (Sec. 7a UWG)")
 	cmd.Flags().StringArrayVar(&f.ids, "ids", nil, idsUsage)
 	cmd.Flags().StringArrayVar(&f.columns, "column", nil, "id `column` of the CSV file; repeatable")
+	tableflags.AddEncoding(cmd.Flags(), &f.encoding)
 	f.AddConsistency(cmd)
 	return cmd
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/cmd/internal/cli/tableflags"
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/lists"
@@ -100,6 +101,7 @@ of JSON per person.`,
 		f.zone.Set)
 	flags.StringArrayVar(&f.ids, "ids", nil, idsUsage)
 	flags.StringVar(&f.options.Column, "column", "", "id column of the CSV file")
+	tableflags.AddEncoding(flags, &f.options.Encoding)
 	flags.StringArrayVar(&f.options.FurtherColumns, "also-column", nil,
 		"CSV `COLUMN` with aliases (other ids of the same person); repeatable")
 	flags.StringVar(&f.options.Country, "country", "",

@@ -36,8 +36,9 @@ type historyFlags struct {
 	cli.CheckFlags
 	retained bool
 
-	ids     []string // paths from --ids
-	columns []string
+	ids      []string // paths from --ids
+	columns  []string
+	encoding string
 }
 
 // checkArgs checks the arguments of subject history, and rejects the flags of its other form.
@@ -143,8 +144,9 @@ func isPlaceholder(id string) bool {
 
 // idList collects the distinct ids in the files of --ids, one column after the other.
 type idList struct {
-	cli     *cli.Context
-	columns []string // a single "" lets the reader choose the column
+	cli      *cli.Context
+	columns  []string // a single "" lets the reader choose the column
+	encoding string
 
 	ids      []listedID
 	isListed map[string]bool
@@ -162,6 +164,7 @@ func (f *historyFlags) readIDs(c *cli.Context) (*idList, error) {
 	l := &idList{
 		cli:         c,
 		columns:     f.columns,
+		encoding:    f.encoding,
 		isListed:    map[string]bool{},
 		invalidRows: map[uint64]bool{},
 		emptyCells:  map[uint64]int{},
@@ -205,6 +208,7 @@ func (l *idList) readColumn(paths []string, column string, stdin io.Reader) erro
 		Unmarked:     true,
 		Stdin:        stdin,
 		Column:       column,
+		Encoding:     l.encoding,
 	})
 	if err != nil {
 		return err

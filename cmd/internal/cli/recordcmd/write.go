@@ -179,7 +179,8 @@ func reportWrite(ctx context.Context, c *cli.Context, w *recordWrite) error {
 			"opt-out applies to nobody: record it again with the person's id")
 		return cli.SilentExit(cli.ExitUncovered)
 	}
-	if w.isUncovered() && (denies || w.flags.strict) {
+	isStillRetracted := len(w.reply.GetStillRetracted()) > 0
+	if isStillRetracted || (w.isUncovered() && (denies || w.flags.strict)) {
 		return cli.SilentExit(cli.ExitUncovered)
 	}
 	return nil
@@ -204,7 +205,7 @@ func (w *recordWrite) uncoveredNames() (names []uncoveredName) {
 	for _, name := range w.reply.GetUncovered() {
 		// With --consents-only, the user supplied no permission names, so report only the tenant.
 		if !w.flags.consentsOnly || name.GetKind() == kindTenant {
-			names = append(names, uncoveredName{name.GetKind(), name.GetName()})
+			names = append(names, uncoveredName{name.GetKind(), name.GetName(), name.GetMessage()})
 		}
 	}
 	return names
