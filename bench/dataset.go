@@ -105,7 +105,8 @@ func granted(subject string, at time.Time) *consentv1.Event {
 			NoticeVersion: 1,
 			Method:        consentv1.Method_METHOD_WEB_FORM,
 			Source:        "bench",
-			Reference:     "forms/1",
+			// A consent with the reference of a withdrawn one would be ignored.
+			Reference: "forms/" + strconv.FormatInt(at.UnixMilli(), 36),
 		},
 	}
 }

@@ -9,7 +9,7 @@ public class Shop {
 
     // The user saves their settings.
     consentd.recordForm(new Form("user-42", Map.of("recommendations/web", true, "statistics", false),
-        "forms/1", "settings", Method.WEB_FORM, Instant.now()));
+        "forms/" + UUID.randomUUID(), "settings", Method.WEB_FORM, Instant.now()));
 
     // On each request:
     if (consentd.allowed("user-42", "recommendations/web")) {

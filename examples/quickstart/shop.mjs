@@ -1,10 +1,12 @@
+import { randomUUID } from 'node:crypto';
 import { Consentd } from 'consentd';
 
 const consentd = new Consentd('http://127.0.0.1:7436', { timeout: 50 });
 
 // The user saves their settings.
 await consentd.recordForm('user-42', { 'recommendations/web': true, statistics: false }, {
-  reference: 'forms/1', source: 'settings', method: 'web_form', submittedAt: new Date(),
+  reference: `forms/${randomUUID()}`, source: 'settings', method: 'web_form',
+  submittedAt: new Date(),
 });
 
 // On each request. Always await a check, because a promise is truthy.

@@ -6,7 +6,8 @@ $consentd = new Consentd\Consentd('http://127.0.0.1:7436', timeout: 0.05);
 
 // The user saves their settings.
 $consentd->recordForm('user-42', ['recommendations/web' => true, 'statistics' => false],
-    reference: 'forms/1', source: 'settings', method: 'web_form', submittedAt: new DateTimeImmutable());
+    reference: 'forms/' . bin2hex(random_bytes(16)), source: 'settings', method: 'web_form',
+    submittedAt: new DateTimeImmutable());
 
 // On each request:
 if ($consentd->allowed('user-42', 'recommendations/web')) {

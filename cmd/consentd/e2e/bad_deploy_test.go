@@ -175,9 +175,9 @@ func TestUndoBadDeployWithResending(t *testing.T) {
 				lost = append(lost, actual)
 				d.act(1, "")
 			}
-			var exampleTimes map[string]string
+			var formValues, signalValues map[string]string
 			if bug.isExample {
-				exampleTimes = d.runExample()
+				formValues, signalValues = d.runExample()
 			}
 			ended := d.nextInstant()
 
@@ -196,12 +196,13 @@ func TestUndoBadDeployWithResending(t *testing.T) {
 				}
 			}
 			if bug.isExample {
-				d.runPage("mara", "--at", exampleTimes)
+				d.runPage("mara", "--source repair-1", formValues)
 			}
 			d.runPage("mara", "wrong.ndjson",
 				map[string]string{exampleKinds: bug.kinds, exampleBegin: began, exampleEnd: ended})
 			d.wantRightAnswers()
 			if bug.isExample {
+				d.runPage("mara", "record signal", signalValues)
 				d.wantSignalRestored()
 			}
 
@@ -265,8 +266,8 @@ func (d *deploy) sendLink(v visit, tenant string) {
 }
 
 // runExample records the events of the page's two customers, who had consented before the bug. It
-// returns the actual times for those on the page.
-func (d *deploy) runExample() map[string]string {
+// returns the actual values for those in the page's commands.
+func (d *deploy) runExample() (formValues, signalValues map[string]string) {
 	d.t.Helper()
 	const formCustomer, signalCustomer = "customer-1001", "customer-1002"
 	earlier := action{"GRANTED", onNewsletter}
@@ -277,9 +278,9 @@ func (d *deploy) runExample() map[string]string {
 	d.otherIDs = append(d.otherIDs, signalCustomer)
 
 	refusedAt := d.nextEventTime()
-	clitest.Must(d.t, d.addr, "record", "signal", signalCustomer, "--tc-string",
-		testtcf.RejectAll(refusedAt).String(), "--at", refusedAt.Format(time.RFC3339Nano),
-		"--token-file", d.tokenFile("shop"))
+	refusal := testtcf.RejectAll(refusedAt).String()
+	clitest.Must(d.t, d.addr, "record", "signal", signalCustomer, "--tc-string", refusal,
+		"--at", refusedAt.Format(time.RFC3339Nano), "--token-file", d.tokenFile("shop"))
 
 	v := d.newVisit(formCustomer)
 	v.Reference, v.Choices = "forms/8812", boxes(true, false)
@@ -287,19 +288,19 @@ func (d *deploy) runExample() map[string]string {
 	v.Choices = boxes(false, false)
 	d.send(v, cli.DefaultTenant)
 
-	return map[string]string{
-		"2026-11-24T09:12:05Z": v.SubmittedAt.Format(time.RFC3339Nano),
-		"2026-11-24T09:40:00Z": refusedAt.Format(time.RFC3339Nano),
+	formValues = map[string]string{"2026-11-24T09:12:05Z": v.SubmittedAt.Format(time.RFC3339Nano)}
+	return formValues, map[string]string{
+		"$TC_STRING": refusal, "2026-11-24T09:40:00Z": refusedAt.Format(time.RFC3339Nano),
 	}
 }
 
-// wantSignalRestored checks that the example's withdrawal has replaced the retracted TC string.
+// wantSignalRestored checks that the example's TC string applies again after its retraction.
 func (d *deploy) wantSignalRestored() {
 	d.t.Helper()
 	got := clitest.Ask(d.t, d.addr, "check", "customer-1002", "ad_personalization/eu",
 		"--fully-consistent", "--token-file", d.tokenFile("shop"))
-	if !strings.Contains(got.Stdout, "WITHDRAWN") {
-		d.t.Errorf("check customer-1002 = %+v, want WITHDRAWN", got)
+	if !strings.Contains(got.Stdout, "REFUSED") {
+		d.t.Errorf("check customer-1002 = %+v, want REFUSED", got)
 	}
 }
 

@@ -25,7 +25,7 @@ var pageBlock = regexp.MustCompile(
 func TestReadme(t *testing.T) {
 	t.Parallel()
 	runPage(t, "../README.md", "\n## Usage", "\n### Benchmark it", "",
-		"DENY", "NO_CONSENT", "APPLIED", "ALLOW CONSENT", `"allowed":true`,
+		"DENY", "NO_CONSENT", `"is_final":true`, `"allowed":true`,
 		"user-42\n", "2 ids: 1 allowed, 1 denied")
 }
 

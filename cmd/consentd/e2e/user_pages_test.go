@@ -32,7 +32,7 @@ func TestUserPages(t *testing.T) {
 	for page, wants := range map[string][]string{
 		"cli.md":             {`"allowed": false`, `"cache_for"`, `"type":"answer"`, `"type":"current"`},
 		"policy.md":          {"marketing_without_consent", "PKE"},
-		"event-reference.md": {"EFFECT_APPLIED", "APPLIED", "APPLIED"},
+		"event-reference.md": {`"is_final":true`, "APPLIED", "APPLIED"},
 		"audiences.md": {
 			"2 ids: 1 allowed, 1 denied", "customer_id,city\n16,Bonn\n",
 			`{"user":{"id":16},"score":0.9}`, "16::1193::5\n", "\n16\n", "including the 1 denied",
