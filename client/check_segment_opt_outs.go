@@ -41,8 +41,9 @@ type OptOutChunk struct {
 
 // OptOutTimes returns the time of each subject's latest opt-out from a permission, in chunks, in
 // order. An erasure is an opt-out too. A later consent doesn't clear the time, so it tells you
-// which data to delete: whatever is older than an opt-out under any of the person's ids. A time
-// isn't a decision, and a subject without one may still be denied.
+// which data to keep out of training: whatever is older than an opt-out under any of the person's
+// ids. It ignores restrictions, so use CheckDeletion to delete data. A time isn't a decision, and a
+// subject without one may still be denied.
 //
 // Only the Permission and the Consistency of the Segment apply. Subjects are read and retried as in
 // CheckSegment, and the near cache is never used. An error ends the sequence, and comes with an

@@ -30,8 +30,7 @@ var (
 	// ErrUnknownPermission is returned for a permission that the tenant's policy doesn't declare.
 	ErrUnknownPermission = apierrors.ErrUnknownPermission
 	// ErrDeadlineTooShort is returned if a write asks to wait until it has taken effect everywhere,
-	// but its deadline is too short for that. Nothing was written, but an opt-out may be retried in
-	// the background: see Write.
+	// but its deadline is too short for that. Only its opt-outs are recorded: see Write.
 	ErrDeadlineTooShort = apierrors.ErrDeadlineTooShort
 	// ErrUnauthenticated is returned for a call without a known token or certificate, and for an
 	// unreadable token file.
@@ -177,7 +176,7 @@ func statusError(s *status.Status) *Error {
 			e.Reason = detail.GetReason()
 			e.cause = causeOf(detail)
 			e.isComplete = true
-			e.recorded.revision = detail.GetMetadata()["revision"]
+			e.recorded.revision = detail.GetMetadata()[apierrors.RevisionKey]
 		case *consentv1.RecordFormResponse: // follows the ErrorInfo
 			e.recorded = recorded{detail.GetRevision(), detail}
 		case *errdetails.RetryInfo:

@@ -218,6 +218,12 @@ func TestRecordForm(t *testing.T) {
 			wantAnswersAfter: onlyOptOut,
 		},
 		{
+			name:    "no above the limit of a request",
+			choices: choices{"ads": false, strings.Repeat("f", 5<<20): false},
+			wantErr: ErrInvalid, wantText: "too long", mustRetry: true, wantWrites: 1,
+			wantAnswersAfter: onlyOptOut,
+		},
+		{
 			name: "no to a contract", choices: choices{"orders": false}, wantWrites: 1,
 		},
 		{

@@ -35,8 +35,8 @@ func (c *Client) Unanswered() uint64 { return c.unanswered.count.Load() }
 // errNoSubject is returned for a check without a subject, such as for an anonymous visitor.
 var errNoSubject = invalid("subject", "is empty: pass the person's id")
 
-// noteUnanswered counts a failed check. It doesn't log usage errors: their text may contain a
-// subject's id in place of a permission, and every check repeats them.
+// noteUnanswered counts a failed check. It doesn't log usage errors, which are no outage, and which
+// every check repeats.
 func (c *Client) noteUnanswered(err error) {
 	if isAny(err, context.Canceled, ErrClosed, errNoSubject) {
 		return

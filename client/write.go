@@ -256,18 +256,11 @@ func (c *Client) record(
 		Scope:    &consentv1.Scope{Permissions: permissions},
 	}}}
 	reply, err := c.Write(ctx, request)
-	switch {
-	case err != nil || len(reply.GetUncovered()) == 0:
+	if err != nil || len(reply.GetUncovered()) == 0 {
 		return err
-	case hasSwappedArguments(request, reply):
-		return errSwapped
-	default:
-		return uncoveredError(reply)
 	}
+	return uncoveredError(reply)
 }
-
-var errSwapped = asError(apierrors.WithText(apierrors.ErrUncovered,
-	"recorded, but the policy doesn't declare the permission: "+swappedAdvice))
 
 // uncoveredError returns the error for a write that used names that the policy doesn't declare.
 func uncoveredError(reply *consentv1.WriteEventsResponse) error {
@@ -279,8 +272,8 @@ func uncoveredError(reply *consentv1.WriteEventsResponse) error {
 func uncoveredText(reply *consentv1.WriteEventsResponse) string {
 	var names []string
 	for _, n := range reply.GetUncovered() {
-		if n.GetKind() == "tenant" {
-			return apierrors.NoPolicyText(n.GetName())
+		if n.GetMessage() != "" { // the tenant has no policy, or the name may be a person's id
+			return n.GetMessage()
 		}
 		names = append(names, strconv.Quote(n.GetName()))
 	}

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/internal/api/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -24,14 +23,17 @@ const (
 func (c *Client) logWriteWarnings(
 	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse,
 ) {
-	if hasSwappedArguments(r, reply) {
-		c.logWriteWarning(slog.LevelError, "event applies to no permission: "+swappedAdvice, r,
-			"permission", "(omitted)")
-		return
+	// The server sends a message in place of a name if the tenant has no policy, or if the
+	// arguments are swapped. The scopes may then have a person's id, so their names aren't logged.
+	for _, unknown := range reply.GetUncovered() {
+		if unknown.GetMessage() != "" {
+			c.logUncoveredWrite(r, reply, unknown)
+			return
+		}
 	}
 
 	for _, unknown := range reply.GetUncovered() {
-		level, text := uncoveredWarning(r, reply, unknown.GetKind(), unknown.GetName())
+		level, text := uncoveredWarning(r, reply, unknown.GetName())
 		c.logWriteWarning(level, text, r, unknown.GetKind(), unknown.GetName())
 	}
 
@@ -46,31 +48,22 @@ func (c *Client) logWriteWarnings(
 	}
 }
 
-// swappedAdvice replaces the names of a write with swapped arguments, because they may be ids.
-const swappedAdvice = "check the permission's spelling, and pass the subject first, then the " +
-	"permission"
-
-// hasSwappedArguments reports whether an uncovered name of a write may be a person's id.
-func hasSwappedArguments(
+// logUncoveredWrite logs the server's message for a write whose names the policy can't cover.
+func (c *Client) logUncoveredWrite(
 	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse,
-) bool {
-	uncovered := map[string]bool{}
-	hasNoPolicy := false
-	for _, unknown := range reply.GetUncovered() {
-		isTenant := unknown.GetKind() == "tenant"
-		if !isTenant && unknown.GetMessage() != "" {
-			return true // the server has recognized the subject as a permission
-		}
-		uncovered[unknown.GetName()] = true
-		hasNoPolicy = hasNoPolicy || isTenant
+	unknown *consentv1.UncoveredName,
+) {
+	level := slog.LevelWarn
+	if slices.Contains(reply.GetEffects(), consentv1.Effect_EFFECT_UNCOVERED) {
+		level = slog.LevelError
 	}
 
-	return slices.ContainsFunc(r.GetEvents(), func(event *consentv1.Event) bool {
-		return slices.ContainsFunc(event.GetScope().GetPermissions(), func(name string) bool {
-			name = strings.ToLower(name) // as the server reports it
-			return (hasNoPolicy || uncovered[name]) && lookSwapped(event.GetSubject(), name)
-		})
-	})
+	name := "(omitted)"
+	if unknown.GetKind() == "tenant" {
+		name = unknown.GetName()
+	}
+	text := "event has no effect yet, because " + unknown.GetMessage()
+	c.logWriteWarning(level, text, r, unknown.GetKind(), name)
 }
 
 // logEventWarning logs a warning for each name in an event's scope.
@@ -114,8 +107,7 @@ func (c *Client) logRetractedSignals(
 			continue
 		}
 		c.logWriteWarning(slog.LevelWarn, "signal's opt-out has no effect, because it equals a "+
-			"retracted event: if it is real, record it with Write, with the kind and time in the "+
-			"response and a new source, which for an objection must begin with gpc/ or gpp/",
+			"retracted event: if it is real, send it again with a new request id",
 			r, "permission", reply.GetRecorded()[retracted.GetEvent()].GetPermission())
 	}
 }
@@ -142,16 +134,8 @@ func (c *Client) logLaterConsents(
 // uncoveredWarning returns the log level and message for a name that the server reported as not
 // covered by the policy. The severity depends on which events use the name.
 func uncoveredWarning(
-	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse, kind, name string,
+	r *consentv1.WriteEventsRequest, reply *consentv1.WriteEventsResponse, name string,
 ) (level slog.Level, text string) {
-	if kind == "tenant" {
-		level = slog.LevelWarn
-		if slices.Contains(reply.GetEffects(), consentv1.Effect_EFFECT_UNCOVERED) {
-			level = slog.LevelError
-		}
-		return level, "event has no effect yet, because " + apierrors.NoPolicyText(name)
-	}
-
 	// The server reports an opt-out's names in lowercase.
 	isName := func(sent string) bool { return strings.EqualFold(sent, name) }
 
