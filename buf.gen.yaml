@@ -21,4 +21,4 @@ inputs:
   - directory: .
     # Their Go code is google.golang.org/genproto.
     exclude_paths:
-      - proto/google
+      - internal/proto/imports/google

@@ -1,12 +1,17 @@
 version: v2
 modules:
+  # The published module. buf generates code for every module under its input directory, so the other two are outside proto.
   - path: proto
+    includes:
+      - proto/consent
+  - path: internal/proto/replicas
+  - path: internal/proto/imports
 lint:
   use:
     - STANDARD
   ignore:
     # Restates a few public annotations with their public numbers. Their style isn't ours to choose.
-    - proto/google
+    - internal/proto/imports
   ignore_only:
     # The names of these values are the reasons that callers get, as in google.api.ErrorReason.
     ENUM_VALUE_PREFIX:
@@ -19,5 +24,12 @@ breaking:
   except:
     # A field may be deleted if its number and name are reserved.
     - FIELD_NO_DELETE
+  # tools/verify.sh compares images, so these paths are relative to a module.
   ignore:
-    - proto/google
+    - google
+  ignore_only:
+    # StreamCheckResponse lost its oneof in 0.13.0, which is compatible on the wire. Delete this once that is the last release.
+    FIELD_SAME_ONEOF:
+      - consent/v1/permission_service.proto
+    ONEOF_NO_DELETE:
+      - consent/v1/permission_service.proto
