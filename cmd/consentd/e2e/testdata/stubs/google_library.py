@@ -1,4 +1,4 @@
-"""Uses the stubs of docs/grpc.md together with Google's client library: stubs.py ADDRESS."""
+"""Uses the stubs of docs/grpc.md together with Google's client library, at the given address."""
 
 import importlib
 import sys
