@@ -166,7 +166,8 @@ func TestBounceBlocksOneAddress(t *testing.T) {
 			"email,work_email,status\na@x.org,b@x.org,bounced", "a@x.org",
 		},
 		"mail headers": {
-			"newsletter/email", "to", "from,to,cc,status\nb@x.org,a@x.org,c@x.org,bounced", "a@x.org",
+			"newsletter/email", "to",
+			"from,to,cc,status\nb@x.org,a@x.org,c@x.org,bounced", "a@x.org",
 		},
 		"customer number": {
 			"newsletter/email", "customer_id",

@@ -222,7 +222,8 @@ func TestLastChangeInExports(t *testing.T) {
 		changed   = ",2026-01-05 10:00:00"
 		listmonk  = "uuid,email,attributes,created_at,updated_at,status\n1,a@x.org,{}" + changed
 		brevo     = "EMAIL,ADDED_TIME,MODIFIED_TIME,EMAIL_MARKETING\na@x.org" + changed + changed
-		mailchimp = "Email Address,OPTIN_TIME,CONFIRM_TIME,LAST_CHANGED\na@x.org,,2025-01-02 10:00:00"
+		mailchimp = "Email,OPTIN_TIME,CONFIRM_TIME,LAST_CHANGED\na@x.org,,2025-01-02 10:00:00"
+		dated     = "withdrawn 2026-01-05"
 		undated   = "withdrawn 2026-06-01 undated"
 	)
 	withdrawn := consentv1.EventKind_EVENT_KIND_WITHDRAWN
@@ -234,20 +235,23 @@ func TestLastChangeInExports(t *testing.T) {
 	}{
 		"listmonk's status": {"list.csv", listmonk + changed + ",blocklisted", 0, undated},
 		"listmonk's flag":   {"list.csv", listmonk + changed + ",enabled", withdrawn, undated},
-		"Brevo's status":    {"list.csv", brevo + ",unsubscribed", withdrawn, "withdrawn 2026-01-05"},
+		"Brevo's status":    {"list.csv", brevo + ",unsubscribed", withdrawn, dated},
 		"Brevo's flag":      {"list.csv", brevo + ",subscribed", withdrawn, undated},
 		"Brevo's file name": {
-			"unsubscribed.csv", "EMAIL,ADDED_TIME,MODIFIED_TIME\na@x.org" + changed + changed, 0, undated,
+			"unsubscribed.csv", "EMAIL,ADDED_TIME,MODIFIED_TIME\na@x.org" + changed + changed,
+			0, undated,
 		},
 		"Mailchimp's flag": {
 			"list.csv", mailchimp + changed, withdrawn, "granted 2025-01-02; " + undated,
 		},
 		"time of another status": {
-			"list.csv", "email,status,status_date\na@x.org,subscribed" + changed, withdrawn, undated,
+			"list.csv", "email,status,status_date\na@x.org,subscribed" + changed,
+			withdrawn, undated,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := Options{Format: Auto, Permission: "newsletter/email", Zone: time.UTC, AllRows: tt.all}
+			o := Options{Format: Auto, Permission: "newsletter/email", Zone: time.UTC}
+			o.AllRows = tt.all
 			rows := readAll(t, openList(t, o, writeList(t, tt.file, tt.list+"\n")))
 			equal(t, "events", describeEvents(rows[0]), tt.want)
 		})

@@ -244,7 +244,8 @@ func TestEmptyCellIsNoConsent(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := tableOptions(now.Add(-time.Hour), strings.Fields("source=Mail subject=Mail "+tt.mapping)...)
+			mappings := strings.Fields("source=Mail subject=Mail " + tt.mapping)
+			o := tableOptions(now.Add(-time.Hour), mappings...)
 			o.Permission = "newsletter/email"
 			o.AllRows = tt.all
 

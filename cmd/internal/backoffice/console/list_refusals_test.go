@@ -58,7 +58,8 @@ func TestUnknownAudienceIsAsked(t *testing.T) {
 func TestMissedOptOutIsInTheHeading(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
-	page := b.uploadAll([2]string{"list.csv", "E-Mail;Telefon;Abgemeldet\na@firma.de;0171 5600001;ja\n"})
+	const list = "E-Mail;Telefon;Abgemeldet\na@firma.de;0171 5600001;ja\n"
+	page := b.uploadAll([2]string{"list.csv", list})
 
 	b.record(b.result(b.get(page.path+"/refusals", http.StatusOK))).mustHave(t,
 		"Not every opt-out in the list has taken effect", "recorded for a phone number")

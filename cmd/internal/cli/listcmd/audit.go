@@ -45,7 +45,7 @@ A FILE may be CSV, JSON Lines or a workbook, or a directory of them. Gzip is det
 Opt-outs in the list apply in addition to the recorded events. With --format auto, consents in the
 list also apply, so you can audit a list before importing it.
 
-Use --out to write a CSV copy of the list with the added columns decision, reason, basis, obligations,
+Use --out to write the list as CSV, with the added columns decision, reason, basis, obligations,
 failed_conditions, remedy and advice. Contact only the rows whose decision is ALLOW, or use --only
 allow to write just those rows. If the permission is for messages or calls, --only allow writes
 each person once; otherwise it writes every allowed row. Rows from JSON stay JSON Lines with --only

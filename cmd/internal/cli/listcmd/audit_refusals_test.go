@@ -64,7 +64,8 @@ func TestAuditOfUnknownIDs(t *testing.T) {
 		},
 		"the list's own consents": {
 			"email,consent\n" + rows("%d@example.com,yes"), newsletterFlags +
-				"--format auto --at 2025-01-02 --method web_form --source shop --proof forms/1", false,
+				"--format auto --at 2025-01-02 --method web_form --source shop --proof forms/1",
+			false,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

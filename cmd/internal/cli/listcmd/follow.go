@@ -123,7 +123,8 @@ func followEvents(cmd *cobra.Command, c *cli.Context, f *importFlags, args []str
 		return errors.New("all events were rejected")
 	case stream.lostOptOuts > 0:
 		return fmt.Errorf("%s may have no effect, starting at %s: correct the reported "+
-			"events, and resend them", wording.CountOf(stream.lostOptOuts, "opt-out"), stream.firstLost)
+			"events, and resend them", wording.CountOf(stream.lostOptOuts, "opt-out"),
+			stream.firstLost)
 	case stream.failsStrict:
 		return cli.SilentExit(cli.ExitUncovered)
 	}

@@ -41,7 +41,8 @@ func TestTimeWithoutZone(t *testing.T) {
 			if err := times.RequireZone(at); (err != nil) != test.needsZone {
 				t.Errorf("RequireZone() = %v, want an error: %t", err, test.needsZone)
 			}
-			if got := times.Parse("--at ", at, LatestTime).Format(time.RFC3339); got != test.optOut {
+			got := times.Parse("--at ", at, LatestTime).Format(time.RFC3339)
+			if got != test.optOut {
 				t.Errorf("Parse(LatestTime) = %s, want %s", got, test.optOut)
 			}
 		})
