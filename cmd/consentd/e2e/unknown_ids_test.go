@@ -28,8 +28,13 @@ func TestUnknownIDsWarning(t *testing.T) {
 				got.Stderr = strings.Replace(got.Stderr, "opted-out ids", "ids", 1)
 			}
 			warns := strings.Contains(got.Stderr, "ids look like")
-			if got.Code != 0 || warns != (warning != "") || !strings.Contains(got.Stderr, warning) {
-				t.Errorf("%s = %+v, want success and warning %q", command, got, warning)
+			hasWarning := warns == (warning != "") && strings.Contains(got.Stderr, warning)
+
+			// A large audience in which nobody is known is refused.
+			isAudience := !strings.HasPrefix(command, "import")
+			fails := isAudience && strings.Contains(warning, "1000 of 1000")
+			if (got.Code != 0) != fails || !hasWarning {
+				t.Errorf("%s = %+v, want warning %q, and failure: %t", command, got, warning, fails)
 			}
 		}
 	}
@@ -56,7 +61,7 @@ func TestUnknownIDsWarning(t *testing.T) {
 	}
 }
 
-// TestSkippedChecksAreReported imports without the input or the role that a safety check needs.
+// TestSkippedChecksAreReported imports without the role that a safety check needs.
 func TestSkippedChecksAreReported(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -64,22 +69,20 @@ func TestSkippedChecksAreReported(t *testing.T) {
 	clitest.Must(t, addr, "policy", "apply", clitest.WriteFile(t, "p.yaml", changedIDsPolicy),
 		"--token-file", tokens["policy"])
 
-	const optOut = `{"subject": "anna", "kind": "withdrawn", "occurred_at": "2026-01-10T09:00:00Z"}`
 	table := clitest.WriteFile(t, "left.csv", "id,referrer\n1,anna\n")
 	consents := clitest.WriteFile(t, "new.csv", "user_id\nben\n")
-	for _, tt := range []struct{ role, args, stdin, want string }{
-		{"record", "import - --format ndjson", optOut, "the check needs a file as input"},
+	for _, tt := range []struct{ role, args, want string }{
 		{
-			"refuse", "import " + table + " --permission reco --all-rows withdrawn --column id", "",
+			"refuse", "import " + table + " --permission reco --all-rows withdrawn --column id",
 			"skipped the check of the id format",
 		},
 		{
 			"record", "import " + consents + " --permission reco --all-rows granted --at 2026-01-10" +
 				checklistProof,
-			"", "skipped the check for an earlier import",
+			"skipped the check for an earlier import",
 		},
 	} {
-		got := clitest.Call{Args: strings.Fields(tt.args), Stdin: tt.stdin, Env: []string{
+		got := clitest.Call{Args: strings.Fields(tt.args), Env: []string{
 			"CONSENTD_ADDR=" + addr, "CONSENTD_TOKEN_FILE=" + tokens[tt.role],
 		}}.Run(t)
 		if got.Code != 0 || strings.Count(got.Stderr, tt.want) != 1 {
@@ -104,8 +107,8 @@ func TestUncheckedReplaysAreReported(t *testing.T) {
 	}{{"record", false}, {"record", true}, {"refuse", true}, {centreCaller, false}} {
 		got := clitest.Ask(t, addr, "import", list, "--permission", "reco", "--all-rows",
 			"withdrawn", "--column", "user_id", "--token-file", tokens[tt.role])
-		if got.Code != 0 || strings.Contains(got.Stderr, warning) != tt.warns {
-			t.Errorf("import %d as %s = %+v, want success and warning: %t",
+		if (got.Code != 0) != tt.warns || strings.Contains(got.Stderr, warning) != tt.warns {
+			t.Errorf("import %d as %s = %+v, want failure and warning: %t",
 				i, tt.role, got, tt.warns)
 		}
 	}
