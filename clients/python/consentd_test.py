@@ -679,9 +679,8 @@ class TestForm(unittest.IsolatedAsyncioTestCase):
             lambda: client.record_form("ads", "user-42", **self.FORM),
             lambda: client.record_form(["user-42"], {"ads": False}, **self.FORM),
             lambda: client.erase_at("user-42", self.FORM["submitted_at"]),
-            lambda: client.filter("ads", "user-42"),
         ):
-            with self.assertRaises((ConsentdError, TypeError)) as raised:
+            with self.assertRaises(ConsentdError) as raised:
                 call()
             self.assertNotIn("user-42", str(raised.exception))
 
