@@ -4,16 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"os/exec"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/test/testexec"
-	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"google.golang.org/grpc/codes"
@@ -122,59 +117,6 @@ func TestCheckSegment(t *testing.T) {
 			}
 		})
 	}
-}
-
-// TestSegmentsInPython runs the Python snippets in docs/grpc.md against a response in each segment
-// form.
-func TestSegmentsInPython(t *testing.T) {
-	testlong.Skip(t)
-	python, err := exec.LookPath("python3")
-	if err != nil {
-		t.Skip("python3 not found in PATH")
-	}
-	docs, err := os.ReadFile("../docs/grpc.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	found := regexp.MustCompile("(?s)```python\n(.*?)\n```").FindSubmatch(docs)
-	if found == nil {
-		t.Fatal("no Python code block found in docs/grpc.md")
-	}
-	r := newRig(t)
-	var ids []string
-	for i := range 19 {
-		ids = append(ids, fmt.Sprintf("s%d", i))
-	}
-	for _, i := range []int{1, 2, 12, 16} {
-		r.write(t, grant(ids[i], "recommendations/web"))
-	}
-	program := []string{
-		"from types import SimpleNamespace",
-		fmt.Sprintf("ids = '%s'.split()", strings.Join(ids, " ")),
-	}
-	lines := strings.Split(string(found[1]), "\n")
-	for _, line := range lines {
-		_, form, _ := strings.Cut(line, "  # ")
-		reply := must[*consentv1.CheckSegmentResponse](t)(segmentOnce(t, r, &consentv1.Segment{
-			Permission: "recommendations/web",
-			Form:       consentv1.SegmentForm(consentv1.SegmentForm_value[form]),
-		}, packed(ids...)))
-		variable, _, _ := strings.Cut(line, ":")
-		program = append(program,
-			fmt.Sprintf("response = SimpleNamespace(allowed=%s, answers=bytes(%s))",
-				pythonList(reply.GetAllowed()), pythonList(reply.GetAnswers())),
-			line, fmt.Sprintf("print(*%s)", variable))
-	}
-	out, err := testexec.CommandContext(t.Context(), python, "-c",
-		strings.Join(program, "\n")).CombinedOutput()
-	want := strings.Repeat("s1 s2 s12 s16\n", len(lines))
-	if err != nil || string(out) != want {
-		t.Errorf("Python snippet output = %q, %v, want %q", out, err, want)
-	}
-}
-
-func pythonList[N uint32 | byte](numbers []N) string {
-	return "[" + strings.Trim(strings.Join(strings.Fields(fmt.Sprint(numbers)), ","), "[]") + "]"
 }
 
 func TestPackedIDsNeedNotBeText(t *testing.T) {

@@ -94,7 +94,8 @@ func TestLostWritesStopFallbacks(t *testing.T) {
 
 		wantError(t, err, codes.Unavailable, "STALE")
 		if got := rpcerror.Metadata(err, apierrors.OtherClusterKey) != ""; got != tt.want {
-			t.Errorf("%s: Check() = %v with other_cluster = %t, want %t", tt.name, err, got, tt.want)
+			t.Errorf("%s: Check() = %v with other_cluster = %t, want %t", tt.name, err, got,
+				tt.want)
 		}
 	}
 }

@@ -70,8 +70,8 @@ func (s *recordService) verifyChoices(
 		return nil
 	}
 
-	choice := "opt-out"
-	if outcome.GetIneffective()[0].GetProblem() == consentv1.ChoiceProblem_CHOICE_PROBLEM_STILL_DENIED {
+	choice, first := "opt-out", outcome.GetIneffective()[0]
+	if first.GetProblem() == consentv1.ChoiceProblem_CHOICE_PROBLEM_STILL_DENIED {
 		choice = "consent"
 	}
 	return rpcerror.WithText(apierrors.ErrNoEffect,

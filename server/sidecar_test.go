@@ -86,6 +86,7 @@ func TestThroughASidecar(t *testing.T) {
 		"BackendErrors":                      TestBackendErrors,
 		"BatchCheck":                         TestBatchCheck,
 		"Compare":                            TestCompare,
+		"CheckDeletion":                      TestCheckDeletion,
 		"CheckWithAliases":                   TestCheckWithAliases,
 		"CheckSignals":                       TestCheckSignals,
 		"HiddenDeviceIsSkipped":              TestHiddenDeviceIsSkipped,

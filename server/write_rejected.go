@@ -180,7 +180,8 @@ func (t *writeTenant) contentID(r *consentv1.WriteEventsRequest, callerID string
 	}
 
 	// After a restore or a purge, the same content has to be written again.
-	sum := sha256.Sum256(fmt.Appendf(content, " %d %d %s", t.tenant.Epoch, t.tenant.Number, callerID))
+	content = fmt.Appendf(content, " %d %d %s", t.tenant.Epoch, t.tenant.Number, callerID)
+	sum := sha256.Sum256(content)
 	id := uuid.UUID(sum[:16])
 
 	// Set the timestamp, the version and the variant (RFC 9562).
@@ -190,50 +191,60 @@ func (t *writeTenant) contentID(r *consentv1.WriteEventsRequest, callerID string
 }
 
 // failKeepingPermitted returns the error for a request with an event that the caller's roles don't
-// allow. It first sends the opt-outs that they do allow through the server, as a request of their
-// own. A sidecar does that too, so it never forwards an event that it has refused.
-func failKeepingPermitted(
-	request any, refusal *auth.EventRefusal, run func(request any) (any, error),
-) error {
+// allow. It first passes the opt-outs that they do allow to run, as a request of their own. A
+// sidecar does that too, so it never forwards an event that it has refused.
+func failKeepingPermitted(request any, refusal *auth.EventRefusal, run runRequest) error {
 	switch request := request.(type) {
 	case *consentv1.WriteEventsRequest:
-		kept := slices.DeleteFunc(slices.Clone(request.GetEvents()), func(ev *consentv1.Event) bool {
-			return !protoevent.Event(ev).IsSafeToRetry() || !refusal.Permits(ev)
-		})
-		if len(kept) == 0 || request.GetValidateOnly() {
-			return refusal
-		}
-
-		response, err := run(&consentv1.WriteEventsRequest{
-			Tenant:    request.GetTenant(),
-			RequestId: request.GetRequestId(),
-			Events:    kept,
-		})
-		written, _ := response.(*consentv1.WriteEventsResponse)
-		if err != nil {
-			return optOutsFailed(refusal, err)
-		}
-		return optOutsKept(refusal, request.GetEvents(), kept, written)
-
+		return failWriteKeepingPermitted(request, refusal, run)
 	case *consentv1.RecordFormRequest:
-		if len(request.GetRefused()) == 0 {
-			return rpcerror.Amend(refusal, "", nil, &consentv1.RecordFormResponse{OptOutsRecorded: true})
-		}
-		optOuts := proto.CloneOf(request)
+		return failFormKeepingPermitted(request, refusal, run)
+	default:
+		return refusal
+	}
+}
+
+// runRequest authorizes and handles another request of the same call.
+type runRequest func(request any) (response any, err error)
+
+func failWriteKeepingPermitted(
+	r *consentv1.WriteEventsRequest, refusal *auth.EventRefusal, run runRequest,
+) error {
+	kept := slices.DeleteFunc(slices.Clone(r.GetEvents()), func(ev *consentv1.Event) bool {
+		return !protoevent.Event(ev).IsSafeToRetry() || !refusal.Permits(ev)
+	})
+	if len(kept) == 0 || r.GetValidateOnly() {
+		return refusal
+	}
+
+	response, err := run(&consentv1.WriteEventsRequest{
+		Tenant:    r.GetTenant(),
+		RequestId: r.GetRequestId(),
+		Events:    kept,
+	})
+	if err != nil {
+		return optOutsFailed(refusal, err)
+	}
+	written, _ := response.(*consentv1.WriteEventsResponse)
+	return optOutsKept(refusal, r.GetEvents(), kept, written)
+}
+
+func failFormKeepingPermitted(r *consentv1.RecordFormRequest, refusal error, run runRequest) error {
+	outcome := &consentv1.RecordFormResponse{OptOutsRecorded: true}
+	if len(r.GetRefused()) > 0 {
+		optOuts := proto.CloneOf(r)
 		optOuts.Granted = nil
 
 		response, err := run(optOuts)
-		outcome, _ := response.(*consentv1.RecordFormResponse)
+		outcome, _ = response.(*consentv1.RecordFormResponse)
 		if err != nil {
 			outcome = rpcerror.FormOutcome(err)
 		}
 		if !outcome.GetOptOutsRecorded() {
 			return err
 		}
-		outcome.IsFinal = false // an operator can add the role
-		return rpcerror.Amend(refusal, "", nil, outcome)
-
-	default:
-		return refusal
 	}
+
+	outcome.IsFinal = false // an operator can add the role
+	return rpcerror.Amend(refusal, "", nil, outcome)
 }

@@ -127,9 +127,9 @@ func (m *proxiedMethod) forwardUnary(ctx context.Context, request proto.Message)
 	// returns.
 	if write, isAwaited := propagation.Awaited(request); isAwaited {
 		if m.views.EverywhereWithin() <= 0 || m.propagation.Check(ctx, write) != nil {
-			// The replica waits if the sidecar doesn't know the staleness bound yet. It also rejects
-			// a short deadline, so that it can record the opt-outs. Then reset wait_for, so that the
-			// interceptor doesn't wait too.
+			// The replica waits if the sidecar doesn't know the staleness bound yet. It also
+			// rejects a short deadline, so that it can record the opt-outs. Then reset wait_for,
+			// so that the interceptor doesn't wait too.
 			defer setWaitFor(write, consentv1.WaitFor_WAIT_FOR_COMMITTED)
 		} else {
 			// Ask the replica only to commit, and wait locally. Waiting on the replica would tie up
