@@ -31,7 +31,7 @@ func (lbBuilder) Name() string { return lbPolicyName }
 
 // Build returns a load-balancing policy with a single connection group.
 func (lbBuilder) Build(cc balancer.ClientConn, o balancer.BuildOptions) balancer.Balancer {
-	p := &lbPolicy{ClientConn: cc, options: o}
+	p := &lbPolicy{ClientConn: cc, options: o, loss: new(lossGuard)}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.turn.Store(rand.Uint32())
 	p.servers.Store(&servers{connectivity: connectivity.Connecting, replaced: make(chan struct{})})
@@ -42,6 +42,7 @@ func (lbBuilder) Build(cc balancer.ClientConn, o balancer.BuildOptions) balancer
 	// value to a balancer.
 	if creds, ok := o.DialCreds.(trackedCredentials); ok {
 		p.client = creds.client
+		p.loss = &p.client.streams.loss
 		if former := p.client.lbPolicy.Load(); former != nil {
 			p.cluster.inherit(former.cluster)
 		}
@@ -63,6 +64,7 @@ type lbPolicy struct {
 	servers   atomic.Pointer[servers]
 	turn      atomic.Uint32 // the picker's round-robin counter
 	cluster   *clusterPinner
+	loss      *lossGuard
 	ctx       context.Context // ends with Close
 	cancel    context.CancelFunc
 
@@ -258,7 +260,7 @@ func (p *lbPolicy) publish() {
 	shown := p.waitingState()
 	if len(routable) > 0 {
 		shown.ConnectivityState = connectivity.Ready
-		shown.Picker = &picker{replicas: routable, turn: &p.turn}
+		shown.Picker = &picker{replicas: routable, turn: &p.turn, loss: p.loss}
 		next.states.EndOutage()
 	}
 	next.connectivity = shown.ConnectivityState

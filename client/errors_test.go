@@ -13,6 +13,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/apierrors"
+	"github.com/consentd/consentd/internal/test/logtest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
@@ -381,6 +382,54 @@ func TestOtherClusterOfSidecar(t *testing.T) {
 		}
 		if !errors.Is(err, consent.ErrStale) {
 			t.Errorf("errorOf() = %v, want ErrStale", err)
+		}
+	}
+}
+
+// TestSwappedArgumentsHideID passes an id as the permission to every method that takes both.
+func TestSwappedArgumentsHideID(t *testing.T) {
+	r := newFixture(t, 1)
+	proof := &consentv1.Evidence{
+		Method: consentv1.Method_METHOD_WEB_FORM, Source: "settings", Reference: "forms/1",
+	}
+	calls := func(ctx context.Context, c *Client, permission, id string) map[string]error {
+		swapped := Question{Subject: permission, Permission: id}
+		form := func(yes bool) Form { return formAt(permission, 0, map[string]bool{id: yes}) }
+		c.Allowed(ctx, permission, id)
+		c.Compare(swapped, true)
+		_, checkErr := c.Check(ctx, swapped)
+		all, _ := c.CheckAll(ctx, swapped, id)
+		batch, _ := c.BatchCheck(ctx, []Question{swapped})
+
+		return map[string]error{
+			"Check": checkErr, "CheckAll": all[0].Err, "BatchCheck": batch[0].Err,
+			"Withdraw":         c.Withdraw(ctx, permission, id),
+			"Grant":            c.Grant(ctx, permission, proof, id),
+			"RecordForm (no)":  c.RecordForm(ctx, form(false)),
+			"RecordForm (yes)": c.RecordForm(ctx, form(true)),
+		}
+	}
+
+	for way, opts := range map[string][]Option{
+		"stream": nil, "near cache": {WithNearCache(nearBytes)},
+	} {
+		for _, permission := range []string{newsletter, "crm_storage"} {
+			for _, id := range []string{anna, "customer-4711"} {
+				t.Run(way+"/"+permission+"/"+id, func(t *testing.T) {
+					log := new(logtest.Recorder)
+					c := r.dial(t, append(opts, WithLogger(log.Logger()))...)
+					for call, err := range calls(t.Context(), c, permission, id) {
+						if err == nil || strings.Contains(err.Error(), id) {
+							t.Errorf("%s = %v, want an error without the id", call, err)
+						}
+					}
+
+					c.Close() // sends the comparison
+					if strings.Contains(log.String(), id) {
+						t.Errorf("log has the id:\n%s", log)
+					}
+				})
+			}
 		}
 	}
 }

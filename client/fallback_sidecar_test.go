@@ -157,6 +157,15 @@ func TestLostWritesKeepChecksAtSidecar(t *testing.T) {
 				}
 				n.replicas[0].latency.Store(int64(timeout * 2 / 3))
 				wantDenials("after a write, at a slow sidecar", timeout)
+				n.replicas[0].freeze(true)
+				wantDenials("at a frozen sidecar", time.Second)
+				if err := c.Withdraw(t.Context(), nobody, newsletter); err != nil {
+					t.Errorf("Withdraw() at a frozen sidecar = %v, want nil from a fallback", err)
+				}
+				n.replicas[0].freeze(false)
+				n.setDown(true, 0)
+				wantDenials("while the sidecar is down", time.Second)
+				n.setDown(false, 0)
 
 				// After the repair, the fallbacks are used again.
 				n.replicas[0].latency.Store(0)
