@@ -144,15 +144,6 @@ func ResemblesString(e *event.Event, p *policy.Permission) bool {
 		stringDate(p, e.OccurredAt, e.Terms.ValidFrom, e.Terms.ExpiresAt) != 0
 }
 
-// IsStringConsent reports whether Decide would treat the event as a consent from a TC string,
-// assuming that its permission sets the tcf key.
-func IsStringConsent(e *event.Event) bool {
-	// Such a consent is recognized by its dates, so it needs an explicit time. Without one, replay
-	// detection may later move it to an earlier time.
-	return e.Kind == event.Granted && !e.LacksTime() &&
-		stringDateOf(e.OccurredAt, e.Terms.ValidFrom, e.Terms.ExpiresAt) != 0
-}
-
 // stringDateOf infers the date of a consent's TC string from the consent's times, or returns zero
 // if they don't fit a TC string. Unlike stringDate, it doesn't check that the permission sets tcf.
 func stringDateOf(givenAt, validFrom, expiresAt consent.Time) consent.Time {

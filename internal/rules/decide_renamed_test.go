@@ -109,7 +109,8 @@ func TestOptOutOfOldNameEndsConsent(t *testing.T) {
 func TestHeirs(t *testing.T) {
 	var pol *policy.Policy
 	var names *event.Names
-	for i, channels := range []string{"email: , post: ", "email: , mail: , post: ", "mail: , post: "} {
+	versions := []string{"email: , post: ", "email: , mail: , post: ", "mail: , post: "}
+	for i, channels := range versions {
 		text := "channels: {mail: email}\npurposes: {tips: {bases: [consent], channels: {" +
 			channels + "}}}"
 

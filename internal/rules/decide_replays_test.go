@@ -68,7 +68,8 @@ tcf: {vendor: 755, consent: [1]}
 purposes: {ads: {bases: [consent], profiling_for_marketing: true, tcf: [1]}}`)
 	p := f.permission(t, "ads")
 	signal := []event.Event{
-		objectionOn(1, event.ObjectionProfiling, "ads"), objectionOn(1, event.ObjectionUnclear, "ads"),
+		objectionOn(1, event.ObjectionProfiling, "ads"),
+		objectionOn(1, event.ObjectionUnclear, "ads"),
 	}
 	end := consent.TimeOf(onDay(3).Std().AddDate(0, stringMonths, 0))
 

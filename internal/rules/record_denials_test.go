@@ -152,9 +152,10 @@ func TestAliasAppliesAsRecorded(t *testing.T) {
 					}))
 			// The record also doesn't store that an undated confirmation followed a blocking event
 			// and so may refer to an older consent.
-			forgot = forgot || s.p.DoubleOptIn && slices.ContainsFunc(own, func(e event.Event) bool {
+			isUnclear := func(e event.Event) bool {
 				return e.Kind == event.Confirmed && e.LacksTime()
-			})
+			}
+			forgot = forgot || s.p.DoubleOptIn && slices.ContainsFunc(own, isUnclear)
 
 			// Revocations under the alias may lift the alias's withdrawals, but never the subject's
 			// own.

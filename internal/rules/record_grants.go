@@ -236,7 +236,7 @@ func (r Record) needsClearConfirmation(p *policy.Permission) bool {
 	}
 
 	optedOutAt := max(r.refusedAt(p.ID, p.PurposeID, p.ChannelID), r.SuppressedAt(),
-		r.lastErasure(), r.Mark(MarkObjectedMarketing, p), r.Mark(MarkObjectedProcessing, p))
+		r.LastErasure(), r.Mark(MarkObjectedMarketing, p), r.Mark(MarkObjectedProcessing, p))
 	return optedOutAt != 0
 }
 

@@ -59,5 +59,3 @@ func (r Record) PrecedesErasure(e *event.Event) bool {
 	endOfDay := sale.Reaches(0, [2]byte{}) + dayLength + dayLength/2
 	return endOfDay < r.ErasedAt()
 }
-
-func (r Record) lastErasure() consent.Time { return r.LastErasure() }

@@ -161,7 +161,8 @@ func (c *refCase) consentsToProfiling() bool {
 		}
 		isValid := from <= c.now && (until == 0 || c.now < until) && g.failingRow(c) == 26 &&
 			!c.isUnderAge(&g)
-		isLater := !g.undated && (&refCase{refFacts: c.refFacts, p: c.p, grant: &g}).hasLaterConsent(objected)
+		alone := refCase{refFacts: c.refFacts, p: c.p, grant: &g}
+		isLater := !g.undated && alone.hasLaterConsent(objected)
 		if !g.dropped && isValid && isLater {
 			return true
 		}

@@ -29,9 +29,11 @@ purposes:
   tips: {bases: [consent], dormant_after: 2d, double_opt_in: true}
   polls: {bases: [consent], dormant_after: 2d, proof_required: false}
   profile: {bases: [consent, contract], necessary_for_contract: true, profiling_for_marketing: true}
-  fraud: {bases: [legitimate_interest], assessment: A, notice_at_collection: true, channels: {web: }}
+  fraud: {bases: [legitimate_interest], assessment: A, notice_at_collection: true,
+    channels: {web: }}
   survey: {bases: [consent], expires_after: 2d, forget_after: 2d, channels: {web: }}
-  ads: {bases: [consent], profiling_for_marketing: true, tcf: [1], expires_after: 2d, forget_after: 2d}
+  ads: {bases: [consent], profiling_for_marketing: true, tcf: [1],
+    expires_after: 2d, forget_after: 2d}
 `
 
 // TestSameStateAsLastRelease applies the same random logs with this tree and with the last release.

@@ -1,6 +1,6 @@
 // Replay applies logs with the store of the last release, and prints the hash of each final state.
-// It reads the logs from standard input. TestSameStateAsLastRelease builds it in the sources of that
-// release, whose import paths it has.
+// It reads the logs from standard input. TestSameStateAsLastRelease builds it in the sources of
+// that release, whose import paths it has.
 package main
 
 import (
