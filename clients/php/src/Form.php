@@ -11,7 +11,7 @@ namespace Consentd;
  */
 final class Form
 {
-    /** In these states the server has recorded the opt-outs, and a retry would delay other forms. */
+    /** In these states the server has the opt-outs, and a retry would delay other forms. */
     public const NOT_RETRIED = ['STORAGE_FULL', 'RESTORING'];
     public const LATER_CONSENT_WARNING = 'a later consent overrides this event: if the person '
         . 'opted out after it, record the opt-out again without occurred_at';
