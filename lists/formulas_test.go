@@ -1,6 +1,7 @@
 package lists
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -21,7 +22,7 @@ func TestEscapeID(t *testing.T) {
 }
 
 // TestOutputPreservesIDs checks that ids survive two round trips through the report writer or the
-// copy writer.
+// copy writer, and that no id is written as a formula.
 func TestOutputPreservesIDs(t *testing.T) {
 	testrapid.Check(t, func(rt *rapid.T) {
 		id := rapid.StringMatching(`'{0,2}[-+=@]?[a1][a1+(]{0,3}x`).Draw(rt, "id")
@@ -31,7 +32,7 @@ func TestOutputPreservesIDs(t *testing.T) {
 			r := openList(t, onlyIDs, writeList(t, "list.csv", list))
 			var out strings.Builder
 			if rapid.Bool().Draw(rt, "report") {
-				w := must[*Writer](rt)(NewDefusedWriter(&out, r, "decision", "reason"))
+				w := must[*Writer](rt)(NewWriter(&out, r, "decision", "reason"))
 				writeRows(t, w, r, "ALLOW", "CONSENT")
 			} else {
 				writeRows(t, must[*Writer](rt)(NewCopyWriter(&out, r)), r)
@@ -39,7 +40,16 @@ func TestOutputPreservesIDs(t *testing.T) {
 
 			list = out.String()
 			row := readList(t, onlyIDs, list)[0]
-			equal(rt, list, []string{row.Subject, row.Fields[1]}, []string{id, "'=1+1"})
+			equal(rt, list, row.Fields[1], "'=1+1")
+
+			// Only a report says that its ids are escaped. In a copy, both readings apply.
+			isAlias := escapeData(id) != id && slices.Contains(row.AlsoKnownAs, id)
+			if row.Subject != id && !isAlias {
+				rt.Fatalf("ids of %q = %q and %q, want %q", list, row.Subject, row.AlsoKnownAs, id)
+			}
+			if cell := strings.Split(list, "\n")[1]; strings.HasPrefix(cell, "=") {
+				rt.Fatalf("output has the formula %q", cell)
+			}
 		}
 	})
 }
@@ -47,8 +57,8 @@ func TestOutputPreservesIDs(t *testing.T) {
 func TestCopyOfDataTable(t *testing.T) {
 	const list = "user_id,item,score,text\n=a,-Ab7c,-inf,@anna thanks\n-b,-2+3,-0.5,=A1\n"
 	for permission, want := range map[string]string{
-		"reco":            "=a,-Ab7c,-inf,@anna thanks\n-b,'-2+3,-0.5,'=A1\n",
-		"newsletter/post": "=a,'-Ab7c,'-inf,'@anna thanks\n-b,'-2+3,-0.5,'=A1\n",
+		"reco":            "'=a,-Ab7c,-inf,@anna thanks\n-b,'-2+3,-0.5,'=A1\n",
+		"newsletter/post": "'=a,'-Ab7c,'-inf,'@anna thanks\n-b,'-2+3,-0.5,'=A1\n",
 	} {
 		o := onlyIDs
 		o.Permission = permission

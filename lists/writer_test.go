@@ -16,6 +16,16 @@ func writeRows(t *testing.T, w *Writer, r *Reader, values ...string) {
 	noError(t, w.Flush())
 }
 
+// openAsSaved opens a list of ids, and names its encoding if it has the ü of Windows-1252.
+func openAsSaved(t *testing.T, file string) *Reader {
+	t.Helper()
+	o := subjectsOnly
+	if strings.Contains(file, "\xfc") {
+		o.Encoding = "windows-1252"
+	}
+	return openList(t, o, writeList(t, "list.csv", file))
+}
+
 func TestWriter(t *testing.T) {
 	for _, tt := range []struct{ name, file, value, want string }{
 		{"written before", "id,Decision,name\n1,ALLOW,x\n", "=NO", "id,Decision,name\n1,'=NO,x\n"},
@@ -24,13 +34,13 @@ func TestWriter(t *testing.T) {
 			"\xef\xbb\xbfid;x;decision\r\n1;\"a;b\";NO\r\n2;\"x\r\ny\";NO\r\n3;\"\"\"\";NO\r\n"},
 		{"Windows-1252 becomes UTF-8 that spreadsheets know", "id;name\n1;M\xfcller\n", "DENY",
 			"\xef\xbb\xbfid;name;decision\n1;Müller;DENY\n"},
-		{"escaped formula", "id,name\n1,=A1\n", "=LINK()", "id,name,decision\n1,=A1,'=LINK()\n"},
+		{"escaped formula", "id,name\n1,=A1\n", "=LINK()", "id,name,decision\n1,'=A1,'=LINK()\n"},
 		{"ids without a header", "c1\nc2", "DENY", "subject,decision\nc1,DENY\nc2,DENY\n"},
 		{"space is kept", "id,name\n1,\" x\"\n", "", "id,name,decision\n1,\" x\",\n"},
 		{"a carriage return in a cell", "id,x\n1,a\rb\n", "", "id,x,decision\n1,\"a\rb\",\n"},
 		{"one line without an end", "id,name", "", "id,name,decision\n"},
 	} {
-		r := openList(t, subjectsOnly, writeList(t, "list.csv", tt.file))
+		r := openAsSaved(t, tt.file)
 		var out strings.Builder
 		writeRows(t, must[*Writer](t)(NewWriter(&out, r, "decision")), r, tt.value)
 		equal(t, tt.name, out.String(), tt.want)
@@ -45,7 +55,7 @@ func TestWriter(t *testing.T) {
 
 	r = openList(t, subjectsOnly, writeList(t, "a.csv", "Email,=Name\na@example.com,=cmd()\n"))
 	out.Reset()
-	writeRows(t, must[*Writer](t)(NewDefusedWriter(&out, r, "reason")), r, "@sum")
+	writeRows(t, must[*Writer](t)(NewWriter(&out, r, "reason")), r, "@sum")
 	equal(t, "defused", out.String(), "Email,'=Name,reason\na@example.com,'=cmd(),'@sum\n")
 }
 
@@ -83,7 +93,7 @@ func TestCopyWriter(t *testing.T) {
 		if tt.want == "" {
 			tt.want = tt.file
 		}
-		r := openList(t, subjectsOnly, writeList(t, "list.csv", tt.file))
+		r := openAsSaved(t, tt.file)
 		var out strings.Builder
 		writeRows(t, must[*Writer](t)(NewCopyWriter(&out, r)), r)
 		equal(t, tt.name, out.String(), tt.want)

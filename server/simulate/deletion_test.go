@@ -100,7 +100,8 @@ func (h household) deleteUpTo(purpose, own string, deleteExpired bool) int {
 		return under(id, erases)
 	}
 	optedOutOn := func(id string) int {
-		day := max(h.lastDay(ids, withdraws), h.unrevoked(ids, id, objectsProcessing, liftsObjection))
+		day := max(h.lastDay(ids, withdraws),
+			h.unrevoked(ids, id, objectsProcessing, liftsObjection))
 		if has("[consent") {
 			day = max(day, h.lastDay(ids, refuses))
 		}
@@ -244,7 +245,9 @@ func (h household) nextStep(r *replica, random dice, number int) step {
 		if i := random.IntN(len(h) + 1); i < len(h) && h.canRetract(i) {
 			h[i].isRetracted = true
 			s.id, s.action = h[i].id, retracts
-			retraction = &consentv1.Retraction{Revision: h[i].revision, Reason: "bug", Author: "ops"}
+			retraction = &consentv1.Retraction{
+				Revision: h[i].revision, Reason: "bug", Author: "ops",
+			}
 		}
 	}
 

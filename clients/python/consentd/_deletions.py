@@ -56,9 +56,11 @@ async def deletions(
     The call sees every acknowledged write. It retries and raises as reasons does.
     """
     check_not_text(ids)
-    for values in (ids, logins):
-        if isinstance(values, Mapping) or is_table(values):
-            raise table_error(values)
+    if isinstance(ids, Mapping) or is_table(ids):
+        raise table_error(ids)
+    if isinstance(logins, Mapping) or is_table(logins):
+        raise TypeError(f"the logins are a whole {type(logins).__name__}: pass pairs, such as "
+                        'zip(table["customer_id"], table["cookie"])')
     timeout = max(check_seconds("timeout", timeout), client._timeout)
 
     # A placeholder such as "undefined" would connect strangers. Only the server recognizes them.

@@ -79,7 +79,8 @@ func TestDeletingProfilesInWarehouse(t *testing.T) {
 			\copy deletions FROM 'deletions.csv' CSV HEADER`)
 		query := func(statements string) string { return db.sql(t, statements) }
 		wantWarehouseSweep(t, optedOut, query, func() (string, error) {
-			return runScript(t, db.folder, db.settings()+"psql -Xq -v ON_ERROR_STOP=1 -f delete.sql")
+			const command = "psql -Xq -v ON_ERROR_STOP=1 -f delete.sql"
+			return runScript(t, db.folder, db.settings()+command)
 		})
 	})
 }
@@ -98,8 +99,10 @@ func wantWarehouseSweep(
 	} {
 		query("INSERT INTO profiles " + rows + ";")
 		out, err := sweep()
-		if deleted := query(deletedRows); err == nil || !strings.Contains(out, want) || deleted != "" {
-			t.Errorf("sweep = %q, %v and deleted %q, want only the error %q", out, err, deleted, want)
+		deleted := query(deletedRows)
+		if err == nil || !strings.Contains(out, want) || deleted != "" {
+			t.Errorf("sweep = %q, %v and deleted %q, want only the error %q",
+				out, err, deleted, want)
 		}
 		query("DELETE FROM profiles WHERE label = 'extra';")
 	}

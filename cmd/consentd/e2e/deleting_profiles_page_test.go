@@ -226,7 +226,8 @@ func TestDeletingProfilesPage(t *testing.T) {
 
 	site.record(t, "unrestrict lena 1")
 	optedOut += " lena:20"
-	want("end of a restriction", sweep("\nanswers =", replaceRow+"answers ="), "deleted: ", optedOut)
+	want("end of a restriction", sweep("\nanswers =", replaceRow+"answers ="),
+		"deleted: ", optedOut)
 	want("next run", sweep(), "deleted: 1 ", optedOut+" c12:20")
 }
 

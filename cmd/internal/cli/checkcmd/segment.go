@@ -390,7 +390,8 @@ func (s *segment) warnOfEscapedCells(c *cli.Context) {
 	if s.format == allowedRows && s.table.EscapedCells() > 0 {
 		c.Messagef("consentd: warning: escaped %s with a leading apostrophe, so that a "+
 			"spreadsheet doesn't evaluate a formula. To keep all values unchanged, pass the input "+
-			"as JSON Lines, which are never escaped", wording.CountOf(s.table.EscapedCells(), "cell"))
+			"as JSON Lines, which are never escaped",
+			wording.CountOf(s.table.EscapedCells(), "cell"))
 	}
 }
 

@@ -48,16 +48,20 @@ func TestDeletions(t *testing.T) {
 		flags, rows, want string
 		unanswered        string // the start of the error
 	}{
-		"repeated id":    {flags: "reco", rows: "u1,\nu2,\nu1,\n", want: "u1" + objected},
-		"no rows":        {flags: "reco"},
-		"padded id":      {flags: "reco", rows: " 16,\n", want: `" 16"` + objected + "16" + objected},
+		"repeated id": {flags: "reco", rows: "u1,\nu2,\nu1,\n", want: "u1" + objected},
+		"no rows":     {flags: "reco"},
+		"padded id": {
+			flags: "reco", rows: " 16,\n", want: `" 16"` + objected + "16" + objected,
+		},
 		"formula":        {flags: "reco", rows: "=1+1,\n", want: "'=1+1" + objected},
 		"linked account": {flags: "reco", rows: "partner@x.org,\n"},
 		"new consent": {
-			flags: "stats", rows: "again,\nold,\n", want: "again,2025-03-03T08:30:00.250Z,CONSENT\n",
+			flags: "stats", rows: "again,\nold,\n",
+			want: "again,2025-03-03T08:30:00.250Z,CONSENT\n",
 		},
 		"expired": {
-			flags: "stats --delete-expired", rows: "old,\n", want: "old," + endOfTime + ",EXPIRED\n",
+			flags: "stats --delete-expired", rows: "old,\n",
+			want: "old," + endOfTime + ",EXPIRED\n",
 		},
 		"shared cookie": {
 			flags: aliases, rows: "u1,c1\nu2,c1\nu2,c2\n", want: "u1" + objected + "c1" + objected,
@@ -68,15 +72,19 @@ func TestDeletions(t *testing.T) {
 		},
 		"restricted cookie":      {flags: aliases, rows: "u1,c1\nu1,held\n"},
 		"contract of a customer": {flags: aliases, rows: "client,u1\nclient,c1\n"},
-		"other spellings":        {flags: aliases, rows: "Anna@x.org,\nanna@x.org,held\n16,\n16.0,held\n"},
-		"part of an alias":       {flags: aliases, rows: "u2,MacBook Pro (16)\n"},
+		"other spellings": {
+			flags: aliases, rows: "Anna@x.org,\nanna@x.org,held\n16,\n16.0,held\n",
+		},
+		"part of an alias": {flags: aliases, rows: "u2,MacBook Pro (16)\n"},
 		"missing ids": {
 			flags: aliases,
-			rows:  "u1,undefined\nu2,undefined\nu2,NA\nNULL,u1\nNULL,c1\nundefined,u1\nundefined,c1\n,u1\n",
-			want:  "u1" + objected,
+			rows: "u1,undefined\nu2,undefined\nu2,NA\nNULL,u1\nNULL,c1\n" +
+				"undefined,u1\nundefined,c1\n,u1\n",
+			want: "u1" + objected,
 		},
 		"many requests": {
-			flags: aliases, rows: numberedRows("n%d,c%[1]d\n", 6000) + "u1,\n", want: "u1" + objected,
+			flags: aliases, rows: numberedRows("n%d,c%[1]d\n", 6000) + "u1,\n",
+			want: "u1" + objected,
 		},
 		"unreadable alias": {
 			flags: aliases, rows: "16,\nu1,c1\nu1,1.23457E+17\n", want: "16" + objected,
@@ -86,7 +94,9 @@ func TestDeletions(t *testing.T) {
 			flags: aliases, rows: "1.23457E+17,u1\n16,\n", want: "16" + objected,
 			unanswered: "2 ids got no answer",
 		},
-		"most aliases": {flags: aliases, rows: strings.Repeat(numberedRows("guest,c%d\n", 1000), 2)},
+		"most aliases": {
+			flags: aliases, rows: strings.Repeat(numberedRows("guest,c%d\n", 1000), 2),
+		},
 		"too many aliases": {
 			flags: aliases, rows: "16,\nguest,u1\n" + numberedRows("guest,c%d\n", 1000),
 			want: "16" + objected, unanswered: "1002 ids got no answer (see in.csv:3)",
@@ -134,8 +144,9 @@ func TestFailedDeletionsKeepTheOutput(t *testing.T) {
 		got := clitest.Ask(t, addr, append(args, "--in", in, "--out", out)...)
 
 		text, _ := os.ReadFile(out)
-		if got.Code != tt.code || !strings.Contains(got.Stderr, tt.want) || string(text) != "earlier" {
-			t.Errorf("segment %s of %q = %+v with the output %q, want %d, %q and the earlier output",
+		if got.Code != tt.code || !strings.Contains(got.Stderr, tt.want) ||
+			string(text) != "earlier" {
+			t.Errorf("segment %s of %q = %+v with the output %q, want %d, %q and no change",
 				tt.flags, tt.in, got, text, tt.code, tt.want)
 		}
 	}

@@ -269,7 +269,8 @@ func TestSegmentToCSV(t *testing.T) {
 		got := clitest.Ask(t, addr, args...)
 
 		text, _ := os.ReadFile(out)
-		if got.Code != tt.code || string(text) != tt.want || !strings.Contains(got.Stderr, tt.message) {
+		if got.Code != tt.code || string(text) != tt.want ||
+			!strings.Contains(got.Stderr, tt.message) {
 			t.Errorf("segment %s = %+v with %s = %q, want %d, %q and %q",
 				tt.flags, got, tt.out, text, tt.code, tt.message, tt.want)
 		}

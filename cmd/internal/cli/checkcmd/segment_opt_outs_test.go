@@ -242,8 +242,8 @@ func (everybodyOptedOut) CheckSegment(stream consentv1.PermissionService_CheckSe
 	}
 }
 
-// TestOptOutTimesTakeConstantMemory compares the live heap after a tenth of the output with the live
-// heap near its end. It isn't parallel, because other tests would add to the heap.
+// TestOptOutTimesTakeConstantMemory compares the live heap after a tenth of the output with the
+// live heap near its end. It isn't parallel, because other tests would add to the heap.
 func TestOptOutTimesTakeConstantMemory(t *testing.T) {
 	testlong.Skip(t)
 	env := clitest.SettingsFor(t, clitest.StartFake(t, func(s *grpc.Server) {

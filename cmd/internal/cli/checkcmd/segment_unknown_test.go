@@ -52,7 +52,8 @@ func TestWatchOfUnknownPeople(t *testing.T) {
 	strangers := clitest.WriteFile(t, "ids.txt", numberedRows("hash-%d\n", 100))
 
 	got := clitest.Ask(t, addr, "watch", "reco", "--ids", strangers)
-	if got.Code != cli.ExitFailed || got.Stdout != "" || !strings.Contains(got.Stderr, nobodyIsKnown) {
+	if got.Code != cli.ExitFailed || got.Stdout != "" ||
+		!strings.Contains(got.Stderr, nobodyIsKnown) {
 		t.Errorf("watch = %+v, want a refusal without answers", got)
 	}
 
