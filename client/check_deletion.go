@@ -113,6 +113,8 @@ type aliasGraph struct {
 	ids   []spelledID // in order of appearance
 	nodes []aliasNode
 
+	aliases, customers adjacency
+
 	// lastVisit numbers the searches for a person's ids, so that no search has to reset the nodes.
 	lastVisit int32
 }
@@ -127,30 +129,55 @@ type aliasNode struct {
 	id        int32 // the index of the first spelling
 	visit     int32 // the last search that found the node
 	isInvalid bool
-	// aliases and customers hold indexes of nodes, without repetitions.
-	aliases, customers []int32
 }
+
+// adjacency lists the neighbors of each node in one array, because a slice for each of millions of
+// nodes would double the memory of a job.
+type adjacency struct {
+	starts    []int32 // the position of each node's first neighbor, followed by the total
+	neighbors []int32
+}
+
+// newAdjacency returns, for each node at one end (0 or 1) of the edges, the nodes at the other end.
+func newAdjacency(nodes int, edges [][2]int32, end int) adjacency {
+	a := adjacency{starts: make([]int32, nodes+1), neighbors: make([]int32, len(edges))}
+	for _, edge := range edges {
+		a.starts[edge[end]]++
+	}
+	for node := range nodes {
+		a.starts[node+1] += a.starts[node]
+	}
+
+	// Each position is now the end of a node's neighbors. Filling them in moves it to their start.
+	for _, edge := range edges {
+		a.starts[edge[end]]--
+		a.neighbors[a.starts[edge[end]]] = edge[1-end]
+	}
+	return a
+}
+
+func (a adjacency) of(node int32) []int32 { return a.neighbors[a.starts[node]:a.starts[node+1]] }
 
 func newAliasGraph(customers iter.Seq2[string, []string]) *aliasGraph {
 	b := aliasGraphBuilder{bySpelling: map[string]int32{}, byOtherKey: map[string]int32{}}
+	var edges [][2]int32
 	for customer, aliases := range customers {
 		from := b.nodeOf(customer)
 		for _, alias := range aliases {
 			if to := b.nodeOf(alias); from != noNode && to != noNode && to != from {
-				b.nodes[from].aliases = append(b.nodes[from].aliases, to)
+				edges = append(edges, [2]int32{from, to})
 			}
 		}
 	}
 
-	for from := range b.nodes {
-		node := &b.nodes[from]
-		slices.Sort(node.aliases)
-		node.aliases = slices.Compact(node.aliases)
-		for _, to := range node.aliases {
-			b.nodes[to].customers = append(b.nodes[to].customers, int32(from))
-		}
+	slices.SortFunc(edges, func(a, b [2]int32) int { return slices.Compare(a[:], b[:]) })
+	edges = slices.Compact(edges)
+	return &aliasGraph{
+		ids:       b.ids,
+		nodes:     b.nodes,
+		aliases:   newAdjacency(len(b.nodes), edges, 0),
+		customers: newAdjacency(len(b.nodes), edges, 1),
 	}
-	return &aliasGraph{ids: b.ids, nodes: b.nodes}
 }
 
 // firstOwners returns the owners of as many of the ids as fit in a request.
@@ -174,7 +201,7 @@ func (g *aliasGraph) ownerOf(id spelledID) *consentv1.DataOwner {
 	own.visit = g.lastVisit
 
 	var others []string
-	add := func(nodes ...int32) (isUsable bool) {
+	add := func(nodes []int32) (isUsable bool) {
 		if len(nodes) > checkcore.MaxDeletionAliases {
 			return false
 		}
@@ -191,9 +218,10 @@ func (g *aliasGraph) ownerOf(id spelledID) *consentv1.DataOwner {
 		return len(others) <= checkcore.MaxDeletionAliases
 	}
 
-	isUsable := !own.isInvalid && add(own.aliases...) && add(own.customers...)
-	for i := 0; isUsable && i < len(own.customers); i++ {
-		isUsable = add(g.nodes[own.customers[i]].aliases...)
+	customers := g.customers.of(id.node)
+	isUsable := !own.isInvalid && add(g.aliases.of(id.node)) && add(customers)
+	for i := 0; isUsable && i < len(customers); i++ {
+		isUsable = add(g.aliases.of(customers[i]))
 	}
 	if !isUsable {
 		return new(consentv1.DataOwner)
@@ -204,9 +232,10 @@ func (g *aliasGraph) ownerOf(id spelledID) *consentv1.DataOwner {
 // noNode is the node of a missing id.
 const noNode = -1
 
-// aliasGraphBuilder holds the indexes that only reading the ids needs.
+// aliasGraphBuilder collects the ids and nodes of an aliasGraph.
 type aliasGraphBuilder struct {
-	aliasGraph
+	ids        []spelledID
+	nodes      []aliasNode
 	bySpelling map[string]int32
 	byOtherKey map[string]int32 // by canonical form, for the ids that were spelled differently
 }

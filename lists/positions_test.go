@@ -53,7 +53,7 @@ func TestSeparatorsRoundTrip(t *testing.T) {
 		r := openList(t, o, writeList(t, "list.dat", delimited(rows, o.Separator, "\n")))
 		var back strings.Builder
 		w := must[*Writer](rt)(NewCopyWriter(&back, r))
-		w.escape = nil // escaping would prefix a leading tab with an apostrophe
+		w.escape = strings.Clone // escaping would prefix a leading tab with an apostrophe
 		writeRows(t, w, r)
 		equal(rt, back.String(), cellsOf(t, openList(t, o, writeList(t, "back", back.String()))), rows)
 	})

@@ -83,7 +83,9 @@ func TestFileFormatsRoundTrip(t *testing.T) {
 		format := rapid.SampledFrom(formats).Draw(rt, "format")
 		r := openList(t, subjectsOnly, writeList(t, "list.csv", saveAs(t, format, rows)))
 		var back strings.Builder
-		writeRows(t, must[*Writer](t)(NewWriter(&back, r)), r)
+		w := must[*Writer](t)(NewWriter(&back, r))
+		w.escape = strings.Clone // escaping would change the cells that begin with = or @
+		writeRows(t, w, r)
 		for _, text := range []string{saveAs(t, format, rows), back.String()} {
 			r := openList(t, subjectsOnly, writeList(t, "list.csv", text))
 			equal(rt, format, append([][]string{r.Header()}, cellsOf(t, r)...), rows)

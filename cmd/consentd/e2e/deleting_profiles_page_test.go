@@ -86,13 +86,11 @@ var sweptPeople = []struct {
 		deleted: "c9:20",
 		kept:    "jan:20",
 	}, {
-		name: "missing ids and placeholders connect nobody",
-		events: []string{
-			"grant kai 30", "grant c10 30", "refuse undefined 10", "withdraw kim 10",
-			"refuse c11 10",
-		},
-		logins: "kai:NULL kai: kai:undefined kim:NULL kim: kim:undefined NULL:c10 NULL:c11",
-		kept:   "kai:20 c10:20 NULL:20 :20",
+		name:   "missing ids and placeholders connect nobody",
+		events: []string{"grant kai 30", "grant c10 30", "withdraw kim 10", "refuse c11 10"},
+		logins: "kai:NULL kai: kai:undefined kim:NULL kim: kim:undefined NULL:c10 NULL:c11 " +
+			"undefined:c10 undefined:c11",
+		kept: "kai:20 c10:20 NULL:20 :20",
 	}, {
 		name:   "restricted account",
 		events: []string{"withdraw lena 10", "restrict lena 9", "refuse c12 10"},
