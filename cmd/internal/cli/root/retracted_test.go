@@ -69,7 +69,6 @@ func TestAdvisedCommandReplacesRetractedOptOut(t *testing.T) {
 	t.Parallel()
 	yesterday := testtcf.Day(time.Now().AddDate(0, 0, -1))
 	at := yesterday.Add(9*time.Hour + 250*time.Millisecond).Format(time.RFC3339Nano)
-	rejection := testtcf.RejectAll(yesterday).String()
 	event := func(fields string) string {
 		return `{"subject": "anna", "occurred_at": "` + at + `", ` + fields + "}\n"
 	}
@@ -78,8 +77,6 @@ func TestAdvisedCommandReplacesRetractedOptOut(t *testing.T) {
 	for name, tt := range map[string]struct{ command, file, advised string }{
 		"dated list":   {list, "id,withdrawn_at\nanna," + at + "\n", "withdraw anna ranking/web"},
 		"undated list": {list + " --all-rows withdrawn", "id\nanna\n", "withdraw anna ranking/web"},
-		"stream": {"import - --follow", event(`"kind": "WITHDRAWN"`),
-			"withdraw anna --at " + at + " --source resent --all"},
 		"table": {
 			"import-table FILE --id id --answer ok=ranking/web --chosen-at at " +
 				"--method app --source settings --proof exports/1",
@@ -99,11 +96,6 @@ func TestAdvisedCommandReplacesRetractedOptOut(t *testing.T) {
 			event(`"kind": "GRANTED", "scope": {"permissions": ["ranking/web"]}, ` +
 				`"evidence": {"method": "PRE_TICKED", "reference": "forms/1"}`),
 			"grant anna ranking/web"},
-		"GPC": {"record signal anna --gpc --at " + at, "", "object anna ranking/web --at " + at},
-		"TC string": {"record signal anna --tc-string " + rejection + " --at " + at, "",
-			"withdraw anna ranking/web --at " + at},
-		"TC string without a time": {"record signal anna --tc-string " + rejection, "",
-			"withdraw anna ranking/web --at " + yesterday.Format(time.DateOnly) + "T23:59:59.999Z"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -141,46 +133,58 @@ func TestAdvisedCommandReplacesRetractedOptOut(t *testing.T) {
 	}
 }
 
-func TestNewSourceReplacesRetractedOptOut(t *testing.T) {
+// Unlike a file, a write, signal or stream records a retracted opt-out again.
+func TestResentOptOutReplacesRetractedOne(t *testing.T) {
 	t.Parallel()
-	for name, tt := range map[string]struct {
-		command     string
-		isSlowClock bool // the opt-out is moved to the time of a consent
-	}{
-		"withdrawal": {command: "record withdraw anna ranking/web"},
-		"objection":  {command: "record object anna --all"},
-		"erasure":    {command: "record erase anna"},
-		"slow clock": {command: "record withdraw anna ranking/web", isSlowClock: true},
+	yesterday := testtcf.Day(time.Now().AddDate(0, 0, -1))
+	at := yesterday.Add(9 * time.Hour).Format(time.RFC3339)
+	rejection := testtcf.RejectAll(yesterday).String()
+	line := `{"subject": "anna", "occurred_at": "` + at + `", "kind": "WITHDRAWN"}` + "\n"
+
+	for name, command := range map[string]string{
+		"withdrawal":               "record withdraw anna ranking/web --at " + at,
+		"objection":                "record object anna --all --at " + at,
+		"stream":                   "import - --follow",
+		"GPC":                      "record signal anna --gpc --at " + at,
+		"TC string":                "record signal anna --tc-string " + rejection + " --at " + at,
+		"TC string without a time": "record signal anna --tc-string " + rejection,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			addr := startRanking(t)
-			at := time.Now().Add(-time.Hour)
-			if tt.isSlowClock {
-				at = time.Now().Add(-time.Minute)
-				stderrOf(t, addr, "record grant anna ranking/web --method app --source settings "+
-					"--proof forms/valid", "")
-			}
-			send := func(flags string) string {
-				return stderrOf(t, addr, tt.command+" --at "+at.Format(time.RFC3339)+flags, "")
-			}
-
-			send("")
+			stderrOf(t, addr, command, line)
 			retractBlocking(t, addr, "anna")
-			for _, flags := range []string{" --dry-run", ""} {
-				const advice = "run the command again with the same --at and a new --source"
-				if got := send(flags); !strings.Contains(got, advice) {
-					t.Errorf("replay%s printed %q, want %q", flags, got, advice)
-				}
-			}
 
-			if got := send(" --source support"); strings.Contains(got, "retracted") {
-				t.Errorf("command with a new source printed %q, want no warning", got)
+			if got := stderrOf(t, addr, command, line); strings.Contains(got, "retracted") {
+				t.Errorf("replay printed %q, want no warning", got)
 			}
 			if got := answerFor(t, addr, "anna"); !strings.HasPrefix(got, "DENY") {
-				t.Errorf("answer after a new source = %s, want DENY", got)
+				t.Errorf("answer after the replay = %s, want DENY", got)
 			}
 		})
+	}
+}
+
+func TestNewSourceReplacesRetractedErasure(t *testing.T) {
+	t.Parallel()
+	addr := startRanking(t)
+	erase := "record erase anna --at " + time.Now().Add(-time.Hour).Format(time.RFC3339)
+	stderrOf(t, addr, erase, "")
+	retractBlocking(t, addr, "anna")
+
+	for _, flags := range []string{" --dry-run", ""} {
+		const advice = "run the command again with the same --at and a new --source"
+		got := clitest.Ask(t, addr, strings.Fields(erase+flags)...)
+		if got.Code != cli.ExitUncovered || !strings.Contains(got.Stderr, advice) {
+			t.Errorf("replay%s = %+v, want exit code 4 and %q", flags, got, advice)
+		}
+	}
+
+	if got := stderrOf(t, addr, erase+" --source support", ""); strings.Contains(got, "retracted") {
+		t.Errorf("command with a new source printed %q, want no warning", got)
+	}
+	if got := answerFor(t, addr, "anna"); !strings.HasPrefix(got, "DENY") {
+		t.Errorf("answer after a new source = %s, want DENY", got)
 	}
 }
 
@@ -203,7 +207,7 @@ purposes:
 	signal := "record signal anna --gpc" + at(9*time.Hour)
 	stderrOf(t, addr, signal, "")
 	retractBlocking(t, addr, "anna")
-	stderrOf(t, addr, advisedCommand.FindStringSubmatch(stderrOf(t, addr, signal, ""))[1], "")
+	stderrOf(t, addr, signal, "")
 
 	acceptance := testtcf.AcceptAll(yesterday).String()
 	stderrOf(t, addr, "record signal anna --tc-string "+acceptance+at(10*time.Hour), "")
