@@ -12,19 +12,18 @@ import (
 // TestBufGeneratesOnlyPublicAPI runs the buf command in docs/grpc.md.
 func TestBufGeneratesOnlyPublicAPI(t *testing.T) {
 	t.Parallel()
-	tools := checkout(t) + "/.tools"
-	if _, err := exec.LookPath(tools + "/buf"); err != nil {
+	if _, err := exec.LookPath(checkout(t) + "/.tools/buf"); err != nil {
 		t.Skip("buf is missing: run make tools")
 	}
 
 	folder := t.TempDir()
 	out := filepath.Join(folder, "out")
-	template := writeProgram(t, folder, "my.gen.yaml", "version: v2\nplugins:\n"+
-		"  - {local: protoc-gen-go, opt: paths=source_relative, out: "+out+"}\n")
+	writeProgram(t, folder, "buf.gen.yaml", "version: v2\nplugins:\n"+
+		"  - {local: protoc-gen-go, opt: paths=source_relative, out: out}\n")
 	command := pageBlocks(t, "docs/grpc.md", "buf generate")[0]
-	script := `PATH=$TOOLS:$PATH; cd "$TOOLS/.."; ` +
-		strings.Replace(command, "my.gen.yaml", template, 1)
-	if output, err := runScript(t, folder, script, "TOOLS="+tools); err != nil {
+	script := "PATH=$CONSENTD/.tools:$PATH\n" +
+		strings.Replace(command, "../consentd", `"$CONSENTD"`, 1)
+	if output, err := runScript(t, folder, script, "CONSENTD="+checkout(t)); err != nil {
 		t.Fatalf("%s failed: %v\n%s", command, err, output)
 	}
 
