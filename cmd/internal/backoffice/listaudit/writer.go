@@ -26,7 +26,7 @@ type Writer struct {
 // NewWriter returns a writer for all rows, which must come from an Auditor with Options.Detailed.
 // Spreadsheet formulas in the list's cells are escaped.
 func NewWriter(w io.Writer, list *lists.Reader) (*Writer, error) {
-	out, err := lists.NewDefusedWriter(w, list, Columns()...)
+	out, err := lists.NewWriter(w, list, Columns()...)
 	return &Writer{out: out}, err
 }
 
