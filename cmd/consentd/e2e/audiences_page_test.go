@@ -115,13 +115,14 @@ func TestAudiencesPage(t *testing.T) {
 	// DuckDB guesses the quoting from the first 20,480 rows. Only a rejected row has quotes.
 	t.Run("DuckDB with a late unusable id", func(t *testing.T) {
 		job.run(t, "duckdb", "-c", `COPY (
-			SELECT if(n = 50000, 'undefined', 'c' || n) AS customer_id FROM range(50001) AS ids(n)
+			SELECT CASE n WHEN 0 THEN '16' WHEN 50000 THEN 'undefined' ELSE 'c' || n END
+				AS customer_id FROM range(50001) AS ids(n)
 		) TO 'audience.parquet'`)
 		job.run(t, "bash", "-c", audienceRecipe(t, "## DuckDB"))
 
 		denied := job.run(t, "duckdb", "-list", "-noheader", "-c",
-			"SELECT customer_id FROM 'checked.parquet' WHERE NOT allowed")
-		if want := "undefined\n"; denied != want {
+			"SELECT customer_id FROM 'checked.parquet' WHERE NOT allowed ORDER BY 1")
+		if want := "16\nundefined\n"; denied != want {
 			t.Errorf("denied ids = %q, want %q", denied, want)
 		}
 	})
@@ -234,7 +235,7 @@ func TestAudiencesPageTraining(t *testing.T) {
 		"withdraw =1+1 10", "grant =1+1 8", "grant c1 30", "grant c2 30", "grant c5 30")
 	job := audienceRecipe(t, "## Training data")
 
-	const everybody = "0012:1 12:-1 12:0 12:1 =1+1:1 Eva@Example.com:1 " +
+	const everybody = "0012:1 12:-1 12:0 12:1 Eva@Example.com:1 " +
 		"c1:-1 c1:0 c1:1 c2:1 cara:1 eva@example.com:1"
 	for _, tt := range []struct{ name, zone, timeType, filter, want string }{
 		{"TIMESTAMP east of UTC", "Asia/Tokyo", "TIMESTAMP", "true", everybody},
