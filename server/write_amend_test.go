@@ -300,6 +300,15 @@ func (s *syncTarget) bareRevocations(t *testing.T) {
 			wantViolation(t, err, "events[0].evidence.reference")
 		}
 		s.writeEach(t, dated, proven)
+
+		// A file may be an exported history.
+		stamped.OccurredAt = ago(time.Hour)
+		for _, isLive := range []bool{false, true} {
+			if got := s.importRow(t, isLive, stamped).GetStatus(); (got != nil) != isLive {
+				t.Errorf("status of a stamped %v with live: %t = %v, want an error only if live",
+					kind, isLive, got)
+			}
+		}
 	}
 }
 

@@ -207,7 +207,7 @@ func TestRetractionsAreNotImported(t *testing.T) {
 	listed := retraction(anna, r.history(t, anna, 0)[0])
 	listed.OccurredAt = ago(time.Minute)
 	row := &consentv1.ImportRow{Row: 1, Events: []*consentv1.Event{listed}}
-	_, err := rowEvents(row, nil, consent.TimeOf(time.Now()))
+	_, err := new(importSession).rowEvents(row, nil, consent.TimeOf(time.Now()))
 	if err == nil || !strings.Contains(err.Error(), "write them with WriteEvents") {
 		t.Errorf("rowEvents(retraction) = %v, want an error suggesting WriteEvents", err)
 	}

@@ -303,7 +303,7 @@ func TestImplausibleTimes(t *testing.T) {
 	} {
 		e := attributes(&consentv1.Attributes{Country: new("DE")})
 		e.OccurredAt = protoevent.Timestamp(tt.at)
-		got, err := subjectEvent(e, &policy.Tenant{}, now)
+		got, err := subjectEvent(e, &policy.Tenant{}, now, false)
 		if err != nil || got.Event.Undated != tt.undated ||
 			(got.Event.OccurredAt == 0) != tt.undated {
 			t.Errorf("subjectEvent(%s) = time %d, undated %t, error %v, want undated %t",

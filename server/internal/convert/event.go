@@ -21,10 +21,24 @@ import (
 func SubjectEvents(
 	list []*consentv1.Event, t *policy.Tenant, now consent.Time,
 ) ([]event.SubjectEvent, error) {
+	return subjectEvents(list, t, now, false)
+}
+
+// FileEvents is SubjectEvents for the row of an imported file. It accepts a stamped revocation
+// without a reference, because an exported history has the time at which that was first sent.
+func FileEvents(
+	list []*consentv1.Event, t *policy.Tenant, now consent.Time,
+) ([]event.SubjectEvent, error) {
+	return subjectEvents(list, t, now, true)
+}
+
+func subjectEvents(
+	list []*consentv1.Event, t *policy.Tenant, now consent.Time, isFile bool,
+) ([]event.SubjectEvent, error) {
 	events := make([]event.SubjectEvent, 0, len(list))
 	var bad rpcerror.InvalidError
 	for i, sent := range list {
-		ev, err := subjectEvent(sent, t, now)
+		ev, err := subjectEvent(sent, t, now, isFile)
 		if err == nil {
 			events = append(events, ev)
 			continue
@@ -42,7 +56,7 @@ func SubjectEvents(
 
 // subjectEvent validates an event and normalizes its subject.
 func subjectEvent(
-	sent *consentv1.Event, t *policy.Tenant, now consent.Time,
+	sent *consentv1.Event, t *policy.Tenant, now consent.Time, isFile bool,
 ) (event.SubjectEvent, error) {
 	ev, err := Event(sent)
 	if err != nil {
@@ -56,11 +70,12 @@ func subjectEvent(
 		ev = ev.WithPlausibleTime()
 	}
 
-	if ev.IsUnfoundedRevocation() {
-		return event.SubjectEvent{}, rpcerror.Invalid("evidence.reference", "missing: without it "+
-			"or a time, this event looks like a sync's default, which would lift real opt-outs. "+
-			"Send the reference of the person's request (evidence.reference, --proof), or its "+
-			"time (occurred_at without stamped, --at)")
+	isExported := isFile && ev.Stamped && !ev.Undated
+	if ev.IsUnfoundedRevocation() && !isExported {
+		return event.SubjectEvent{}, rpcerror.Invalid("evidence.reference",
+			"missing, and so is the time, so this may be a sync's default that would lift real "+
+				"opt-outs: send the reference of the person's request (evidence.reference, "+
+				"--proof), or its time (occurred_at without stamped, --at)")
 	}
 
 	// Validate again with the clamped timestamp. Otherwise an event without a timestamp could carry

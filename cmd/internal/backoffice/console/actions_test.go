@@ -142,8 +142,8 @@ func retractAll(t *testing.T, c *client.Client, id string) {
 	}
 }
 
-// TestRetractedOptOutIsReported records a retracted opt-out again, and follows the advice.
-func TestRetractedOptOutIsReported(t *testing.T) {
+// TestRetractedOptOutAppliesAgain records a retracted opt-out again, with the same ticket.
+func TestRetractedOptOutAppliesAgain(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
 	putPolicy(t, c, actionsPolicy)
@@ -152,16 +152,10 @@ func TestRetractedOptOutIsReported(t *testing.T) {
 	b.say(anna, "withdraw", fields)
 	retractAll(t, c, anna)
 
-	const advice = "record it with another ticket or file"
-	preview, recorded := b.say(anna, "withdraw", fields)
-	preview.mustHave(t, advice)
-	recorded.mustHave(t, advice)
-
-	fields.Set("proof", "tickets/2")
-	_, recorded = b.say(anna, "withdraw", fields)
+	_, recorded := b.say(anna, "withdraw", fields)
 	got := allowed(t, c, anna)
-	if strings.Contains(recorded.text, advice) || strings.Contains(got, "offers/post") {
-		t.Errorf("another ticket leaves %q allowed, want no offers/post, and no advice on:\n%s",
+	if strings.Contains(recorded.text, "has no effect") || strings.Contains(got, "offers/post") {
+		t.Errorf("the opt-out leaves %q allowed, want no offers/post, and no warning on:\n%s",
 			got, recorded.text)
 	}
 }

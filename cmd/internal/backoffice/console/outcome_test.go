@@ -113,8 +113,12 @@ func TestRetryKeepsOriginalTime(t *testing.T) {
 			network.down.Store(false)
 			b.post(path, http.StatusOK, form).mustHave(t, "recorded</h1>")
 			list := events(t, c, anna)
-			if len(list) != 1+len(form["confirmed"]) && tt.action != "move" {
-				t.Errorf("got %d events, want 2 (the consent and the opt-out)", len(list))
+			want := 2 // the consent and the opt-out
+			if tt.arrives {
+				want++ // the server rejects the dated retry, but records its opt-out
+			}
+			if len(list) != want && tt.action != "move" {
+				t.Errorf("got %d events, want %d", len(list), want)
 			}
 			for _, e := range list[1:] {
 				at := e.GetEvent().GetOccurredAt().AsTime()
@@ -253,6 +257,30 @@ func TestOldPreview(t *testing.T) {
 	b.post(path, http.StatusOK, fresh.fields()).mustHave(t, "The consent is recorded")
 	if !isAllowed(t, c, "newsletter/post") {
 		t.Error("isAllowed(newsletter/post) after confirming the fresh preview = false, want true")
+	}
+}
+
+// TestUnusableProofOfAConsent checks that the form asks for another proof, and lifts nothing.
+func TestUnusableProofOfAConsent(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	ended := grant(time.Hour, "newsletter/email")
+	write(t, c, ended)
+	write(t, c, eventOf(consentv1.EventKind_EVENT_KIND_OBJECTED))
+	b := open(t, c)
+	path := b.find(anna).path + "/record/again"
+
+	for proof, want := range map[string]string{
+		ended.GetEvidence().GetReference(): "belongs to a consent that has ended",
+		"inbox/" + anna:                    "must not contain the person",
+	} {
+		b.post(path, http.StatusBadRequest, url.Values{
+			"scope": {"newsletter/email"}, "proof": {proof}, "method": {"METHOD_PHONE"},
+			"source": {"hotline"}, "notice": {"3"},
+		}).mustHave(t, want)
+	}
+	if n := countEvents(t, c); n != 2 {
+		t.Errorf("got %d events, want 2 (the consent and the objection)", n)
 	}
 }
 

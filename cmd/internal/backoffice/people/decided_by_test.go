@@ -201,14 +201,14 @@ func TestDecidedByOptOutDespiteReplayedLift(t *testing.T) {
 	tenant := newFixture(t).tenant(t, `
 purposes:
   games: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true}`)
-	write := func(subject string, kind consentv1.EventKind, source string) {
+	write := func(subject string, kind consentv1.EventKind, proof string) {
 		e := eventOn(subject, kind, 0, "games")
-		e.OccurredAt, e.Evidence = nil, &consentv1.Evidence{Source: source}
+		e.OccurredAt, e.Evidence = nil, &consentv1.Evidence{Reference: proof}
 		tenant.write(t, e)
 	}
-	write("address", consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED, "crm")
-	write("cookie", consentv1.EventKind_EVENT_KIND_OBJECTED, "shop")
-	write("customer", consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED, "crm")
+	write("address", consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED, "tickets/1")
+	write("cookie", consentv1.EventKind_EVENT_KIND_OBJECTED, "forms/1")
+	write("customer", consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED, "tickets/1")
 
 	reply, err := tenant.Client.Explain(t.Context(), &consentv1.ExplainRequest{
 		Subject: "customer", AlsoKnownAs: []string{"address", "cookie"},

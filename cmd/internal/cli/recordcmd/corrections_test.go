@@ -117,7 +117,7 @@ func TestRefusalAllowsNothingForLinkedID(t *testing.T) {
 
 	d.record("link anna device-1")
 	d.record("object anna --all")
-	d.record("lift-objection anna ranking")
+	d.record("lift-objection anna ranking --proof tickets/1")
 	d.wantDecision("device-1", "ranking", "DENY")
 
 	d.record("refuse anna news/email")

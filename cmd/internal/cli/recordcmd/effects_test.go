@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
@@ -83,6 +84,8 @@ func TestAnswersOfEveryVerb(t *testing.T) {
 			args = append(args, "business=true")
 		case "evidence":
 			args = append(args, clitest.ProofArgs...)
+		case "lift-objection", "unsuppress", "unrestrict", "grounds":
+			args = append(args, "--proof", "tickets/1")
 		}
 		out := clitest.Decode[Output](t, clitest.Must(t, addr, args...))
 		changes := out.Changes
@@ -274,7 +277,7 @@ func TestWithdrawalBeforeConsent(t *testing.T) {
 }
 
 // TestRepeatedConsent replays a consent without a date, as a nightly job would. It is treated as a
-// new consent only if it has a different proof or a date.
+// new consent after an opt-out only if it has a different proof.
 func TestRepeatedConsent(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
@@ -283,15 +286,14 @@ func TestRepeatedConsent(t *testing.T) {
 	)
 	clitest.Must(t, addr, append(grant, "--at", "2026-07-10T09:00:00Z")...)
 	const (
-		again  = ". An opt-out"
+		ended  = "record it with a new --proof"
 		remedy = ". To record a new one, add its own --proof, or its time with --at"
 	)
 	for _, tt := range []struct{ name, event, effect, says string }{
 		{"at once", "", "UNCHANGED",
 			"the event of 2026-07-10T09:00:00Z is already recorded" + remedy},
-		{"after a withdrawal", "withdraw", "SUPERSEDED",
-			"may be a replay of the event of 2026-07-10T09:00:00Z" + again},
-		{"after an erasure", "erase", "SUPERSEDED", "may be a replay of the event" + again},
+		{"after a withdrawal", "withdraw", "SUPERSEDED", ended},
+		{"after an erasure", "erase", "SUPERSEDED", ended},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			if tt.event != "" {
@@ -317,16 +319,37 @@ func TestRepeatedConsent(t *testing.T) {
 	}
 }
 
+// TestTimeWithoutZone gives --at as the clock time of an hour ago in UTC-5.
+func TestTimeWithoutZone(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+	local := time.Now().UTC().Add(-6 * time.Hour).Format("2006-01-02 15:04")
+	grant := slices.Concat([]string{"record", "grant", "anna", "newsletter/phone"},
+		clitest.ProofArgs, []string{"--at"})
+
+	got := clitest.Ask(t, addr, append(grant, local)...)
+	if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "--timezone") {
+		t.Errorf("record grant --at %q = %+v, want a usage error with --timezone", local, got)
+	}
+
+	clitest.Must(t, addr, append(grant, time.Now().Add(-2*time.Hour).Format(time.RFC3339))...)
+	clitest.Must(t, addr, "record", "withdraw", "anna", "newsletter/phone", "--at", local)
+	got = clitest.Ask(t, addr, "check", "anna", "newsletter/phone", "--fully-consistent")
+	if got.Code != cli.ExitDenied {
+		t.Errorf("check after record withdraw --at %q = %+v, want DENY", local, got)
+	}
+}
+
 // TestReplayedUndatedEvents replays undated events after another source has recorded a conflicting
 // event.
 func TestReplayedUndatedEvents(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
-	const crm, page = " --source crm", " newsletter/phone"
+	const crm, ticket, page = " --source crm", " --proof tickets/1", " newsletter/phone"
 	for _, tt := range []struct{ name, first, since, effect, says string }{
-		{"a lifted objection", "lift-objection anna" + page + crm, "object anna" + page, "SUPERSEDED",
-			". An opt-out"},
-		{"a lifted objection, alone", "lift-objection ben" + page + crm, "set ben business=true",
+		{"a lifted objection", "lift-objection anna" + page + ticket, "object anna" + page,
+			"SUPERSEDED", ". An opt-out"},
+		{"a lifted objection, alone", "lift-objection ben" + page + ticket, "set ben business=true",
 			"UNCHANGED", " is already recorded. To record a new one, add its own --proof"},
 		{"one of two facts", "set carla country=DE business=true" + crm, "set carla country=PL",
 			"SUPERSEDED", "some attributes weren't applied"},
@@ -469,10 +492,11 @@ func TestStrict(t *testing.T) {
 		`{"subject": "anna@example.com", "kind": "EVENT_KIND_OBJECTION_LIFTED", `+
 			`"occurred_at": "2026-07-10T09:00:00Z", "scope": {"channels": ["mail"]}}`)
 	for args, want := range map[string]string{
-		"record lift-objection anna newsletter/fone": `"newsletter/fone", so this may`,
-		"record deliverable anna channels=mail":      `"mail", so this may change no`,
-		"record deliverable anna channels=email":     "",
-		"import " + events + " --format ndjson":      `the channel "mail", so this may`,
+		"record lift-objection anna newsletter/fone --proof t/1": `"newsletter/fone", so this may`,
+
+		"record deliverable anna channels=mail":  `"mail", so this may change no`,
+		"record deliverable anna channels=email": "",
+		"import " + events + " --format ndjson":  `the channel "mail", so this may`,
 	} {
 		code := cli.ExitUncovered
 		if want == "" {
@@ -495,9 +519,9 @@ func TestPlaceholdersAreRecorded(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
 	got := clitest.Ask(t, addr, "record", "withdraw", "customer-undefined", "newsletter/email")
-	if got.Code != cli.ExitDone ||
+	if got.Code != cli.ExitUncovered ||
 		!strings.Contains(got.Stderr, `the id "customer-undefined" is invalid for checks`) {
-		t.Errorf("record withdraw customer-undefined = %+v, want success with an invalid id "+
+		t.Errorf("record withdraw customer-undefined = %+v, want code 4 with an invalid id "+
 			"warning", got)
 	}
 	for _, args := range [][]string{

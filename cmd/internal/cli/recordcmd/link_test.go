@@ -248,7 +248,7 @@ func TestRevocationsNameEveryAllowedID(t *testing.T) {
 		clitest.RecordCustomer(t, addr, address)
 		record(tt.block, "--at 2024-02-10")
 
-		got := record(tt.revoke, "--dry-run")
+		got := record(tt.revoke, "--proof tickets/1 --dry-run")
 		if !strings.Contains(got.Stderr, "1 person becomes allowed") ||
 			!strings.Contains(got.Stdout, "(ALLOW EXISTING_CUSTOMER with --similar-goods)") {
 			t.Errorf("record %s --dry-run = %+v, want the customer allowed", tt.revoke, got)
@@ -256,7 +256,7 @@ func TestRevocationsNameEveryAllowedID(t *testing.T) {
 
 		clitest.Must(t, addr, "record", "link", id, address, "--at", "2024-01-10")
 		for _, dryRun := range []string{"--dry-run", ""} {
-			got := record(tt.revoke, dryRun)
+			got := record(tt.revoke, "--proof tickets/1 "+dryRun)
 			if !strings.Contains(got.Stderr, "2 ids become allowed") ||
 				!strings.Contains(got.Stderr, "other linked ids (offers/email") ||
 				strings.Count(got.Stderr, "linked ids") != 1 {

@@ -257,7 +257,8 @@ func TestAnswersAfterUncoveredName(t *testing.T) {
 		"object purposes=recomendations":        {"recommendations/app"},
 		"undeliverable channels=ap":             {"recommendations/app", "ad_personalization/app"},
 		"withdraw something_else":               nil,
-		"lift-objection recomendations/app":     {"recommendations/app"},
+
+		"lift-objection recomendations/app --proof tickets/1": {"recommendations/app"},
 	} {
 		verb, names, _ := strings.Cut(args, " ")
 		line := append([]string{"record", verb, "anna@example.com"}, strings.Fields(names)...)
@@ -462,7 +463,7 @@ func TestFirstRefusalPrintsNoWarning(t *testing.T) {
 func TestObjectionThatLeavesAPermissionAllowed(t *testing.T) {
 	t.Parallel()
 	const policy = `purposes:
-  picks: {bases: [consent], channels: {web: }}
+  picks: {direct_marketing: false, bases: [consent], channels: {web: }}
   offers: {direct_marketing: true, bases: [consent, existing_customer], channels: {email: }}
   orders: {direct_marketing: false, bases: [contract], necessary_for_contract: true}
 `

@@ -142,6 +142,8 @@ func (v *visitor) signsForm(permission string) {
 	v.write(&consentv1.Event{
 		Kind:  consentv1.EventKind_EVENT_KIND_GRANTED,
 		Scope: &consentv1.Scope{Permissions: []string{permission}},
+		// The server replaces a future time with one that follows all of the id's events.
+		OccurredAt: timestamppb.New(time.Now().Add(time.Minute)),
 		Evidence: &consentv1.Evidence{
 			Method: consentv1.Method_METHOD_WEB_FORM, Source: "account", Reference: uuid.NewString(),
 		},
@@ -220,6 +222,13 @@ func (v *visitor) wantNoGrowth(step func()) {
 	if after := v.countEvents(); after != before {
 		v.t.Errorf("history has %d events, want %d (unchanged)", after, before)
 	}
+}
+
+// wantOneRenewal checks that repeating step adds only the latest copy of its opt-outs.
+func (v *visitor) wantOneRenewal(step func()) {
+	v.t.Helper()
+	step()
+	v.wantNoGrowth(step)
 }
 
 func runVisitors(t *testing.T, tests map[string]func(*visitor)) {
@@ -475,7 +484,7 @@ func TestRecordedObjection(t *testing.T) {
 			both.Gpc = true
 			v.clicks(both, v.at(1, 12))
 			v.wantAllowed(measurement, basicAds)
-			v.wantNoGrowth(func() { v.sends(both) })
+			v.wantOneRenewal(func() { v.sends(both) })
 		},
 		"in a section that gpp_sid doesn't name, beside a string that accepts": func(v *visitor) {
 			both := v.accept(1)
@@ -497,7 +506,7 @@ func TestRecordedObjection(t *testing.T) {
 		tests[name+" with each page view"] = func(v *visitor) {
 			v.sends(objection)
 			v.wantAllowed(basicAds)
-			v.wantNoGrowth(func() {
+			v.wantOneRenewal(func() {
 				v.sends(objection)
 				v.clicks(objection, time.Now())
 				v.sends(&consentv1.Signals{Gpc: true, Gpp: testtcf.DoNotSell})
@@ -610,7 +619,7 @@ func TestSignalHistories(t *testing.T) {
 				send = func() { v.clicks(signals, at) }
 			}
 			send()
-			v.wantNoGrowth(send)
+			v.wantOneRenewal(send)
 		}
 
 		isRefused := !lastRefusal.IsZero() && !lastConsent.After(lastRefusal)

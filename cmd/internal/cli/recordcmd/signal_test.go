@@ -252,11 +252,13 @@ func TestRecordObjectingSignals(t *testing.T) {
 					"(-want +got):\n%s", got, diff)
 			}
 
-			// The next page view sends the signal again.
-			clitest.Must(t, addr, args...)
+			// Each page view sends the signal again.
+			for range 3 {
+				clitest.Must(t, addr, args...)
+			}
 			history := clitest.Must(t, addr, "subject", "history", subject)
-			if strings.Count(history, "OBJECTED") != 2 {
-				t.Errorf("subject history = %q, want 2 objections (general and profiling)", history)
+			if strings.Count(history, "OBJECTED") != 4 {
+				t.Errorf("subject history = %q, want two copies each of 2 objections", history)
 			}
 
 			// A TC string can't revoke the objection.
