@@ -388,9 +388,8 @@ final class Consentd implements ExtendedClient
     }
 
     /**
-     * Like erase(), but sends the time of the erasure. Use it if a sync may still send the person's
-     * old sales (see docs/requests.md#erasure). Pass the current time, because a newer consent
-     * stays valid. Such a consent is reported to onError.
+     * Like erase(), but sends the time of the erasure. A newer consent stays valid (see
+     * docs/requests.md#erasure). Such a consent is reported to onError.
      *
      * @param \DateTimeInterface $occurredAt
      * @param string|int $subject

@@ -272,9 +272,8 @@ public final class Consentd implements AutoCloseable, Serializable {
   }
 
   /**
-   * Like {@link #erase}, but sends the time of the erasure. Use it if a sync may still send the
-   * person's old sales (see docs/requests.md#erasure). Pass the current time, because a newer
-   * consent stays valid. Such a consent is passed to {@link Builder#onError}.
+   * Like {@link #erase}, but sends the time of the erasure. A newer consent stays valid (see
+   * docs/requests.md#erasure). Such a consent is passed to {@link Builder#onError}.
    *
    * @param occurredAt the time of the erasure
    * @param subject the person's id
