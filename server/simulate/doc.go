@@ -12,7 +12,8 @@
 //	true     Each event has its true time. Any event may arrive late, twice and out of order.
 //	stamped  As the SDKs send: an event that allows has the sender's time and stamped, and an
 //	         opt-out has no time. Consents may arrive late or twice.
-//	none     No event has a time. Events arrive in order, and consents may arrive again.
+//	none     No event has a time, so the request id dates a consent. Events arrive in order, and
+//	         consents may arrive again.
 //
 // TestPublisherForgets models a publisher whose visitors may stay away for years. It sends the same
 // traffic to two tenants, only one of which sets forget_after. Their answers must match, except for

@@ -2,6 +2,7 @@ package simulate
 
 import (
 	"context"
+	"encoding/binary"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
+	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
@@ -125,7 +127,12 @@ func (r *replica) putPolicy(document string) {
 
 // write sends the messages' events in one call and returns the effect of each.
 func (r *replica) write(messages []message) ([]consentv1.Effect, error) {
-	request := new(consentv1.WriteEventsRequest)
+	// The request id has the simulated time, which dates the consents that lack one.
+	id := uuid.Must(uuid.NewV7())
+	binary.BigEndian.PutUint64(id[:],
+		uint64(r.clock.Load())<<16|uint64(binary.BigEndian.Uint16(id[6:])))
+
+	request := &consentv1.WriteEventsRequest{RequestId: id.String()}
 	for _, m := range messages {
 		request.Events = append(request.Events, m.event)
 	}

@@ -320,7 +320,7 @@ type deploy struct {
 	forms     int       // the number of proofs so far
 	lastStamp time.Time // of the newest write
 
-	backdatedBy   time.Duration // the age of a new event; 0 sends it without a time
+	backdatedBy   time.Duration // the age of a new event; 0 dates it on arrival
 	lastEventTime time.Time
 }
 
@@ -414,8 +414,12 @@ func (d *deploy) write(caller, id string, a action, tenants ...string) {
 		Method: consentv1.Method_METHOD_WEB_FORM, Source: "settings",
 		Reference: fmt.Sprintf("forms/%d", d.forms),
 	}
-	if d.backdatedBy > 0 {
+	switch {
+	case d.backdatedBy > 0:
 		event.OccurredAt = timestamppb.New(d.nextEventTime())
+	case a.kind == "GRANTED":
+		// A consent needs a time. The server replaces a future one with that of the write.
+		event.OccurredAt = timestamppb.New(time.Now().Add(time.Minute))
 	}
 
 	for _, tenant := range tenants {

@@ -129,9 +129,6 @@ func TestExportLeavesOutRetractedForms(t *testing.T) {
 
 // load imports documents.
 func (tenant testTenant) load(t fataler, documents string) {
-	if documents == "" { // all of the person's writes were rejected
-		return
-	}
 	list, err := lists.Open([]string{"-"}, lists.Options{
 		Format: lists.Auto, Stdin: strings.NewReader(documents), Unmarked: true,
 	})

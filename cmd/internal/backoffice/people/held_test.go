@@ -82,6 +82,9 @@ func TestImportIntoAnyRecord(t *testing.T) {
 		}
 		for n := range peopleDrawn {
 			before, document := to.read(t, id(n, 0)).Subjects[0], from.document(t, id(n, 0))
+			if strings.Contains(document, `"events":[]`) { // all of its writes were rejected
+				continue
+			}
 			to.load(t, document)
 			after := to.read(t, id(n, 0)).Subjects[0]
 			for i, a := range before.Answers {

@@ -555,7 +555,7 @@ func TestRecordedObjection(t *testing.T) {
 			changed.signsForm(adsEU)
 			v.sends(objection)
 			changed.wantAllowed(basicAds)
-			v.wantNoGrowth(func() { v.sends(objection) })
+			v.wantOneRenewal(func() { v.sends(objection) })
 		}
 		tests[name+" is lifted"] = func(v *visitor) {
 			v.clicks(objection, v.at(40, 12))
