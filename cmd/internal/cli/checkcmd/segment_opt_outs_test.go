@@ -25,14 +25,14 @@ const (
 	timesHeader = "subject,opted_out_at\n"
 	// march and april are the ends of output lines.
 	march = ",2025-03-03T08:30:00.250Z\n"
-	april = ",2025-04-04T00:00:00.000Z\n"
+	april = ",2025-04-04T09:00:00.000Z\n"
 )
 
 // startWithOptOutTimes returns a server at which "late" objected in April, and other ids in March.
 func startWithOptOutTimes(t *testing.T) (addr string) {
 	t.Helper()
 	addr = startWithObjectors(t)
-	clitest.Must(t, addr, "record", "object", "late", "reco", "--at", "2025-04-04T00:00:00Z")
+	clitest.Must(t, addr, "record", "object", "late", "reco", "--at", "2025-04-04T09:00:00Z")
 	for _, id := range []string{"u1", "16", "anna@x.org", "+16505550104", "-7a", "=1+1", "NA"} {
 		clitest.Must(t, addr, "record", "object", "--at", "2025-03-03T09:30:00.25+01:00", "--",
 			id, "reco")
