@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"io"
@@ -119,7 +120,7 @@ func TestWatch(t *testing.T) {
 	grant := func(subject string, age time.Duration) {
 		t.Helper()
 		clitest.Must(t, addr, "record", "grant", subject, "newsletter/email", "--notice-version",
-			"1", "--method", "web_form", "--source", "shop", "--proof", subject,
+			"1", "--method", "web_form", "--source", "shop", "--proof", "forms/"+rand.Text(),
 			"--at", time.Now().Add(-age).Format(time.RFC3339Nano))
 	}
 	grant("anna@example.com", time.Hour)
