@@ -34,6 +34,7 @@ const policyFormat = `purposes:
     bases: [consent]
     direct_marketing: true
     profiling_for_marketing: true
+    gpc: objection
     terminal_equipment: true
     expires_after: %[1]dd
     forget_after: %[2]dd

@@ -45,6 +45,7 @@ func Policy(measurementExpiry string) string {
     bases: [consent]
     direct_marketing: true
     profiling_for_marketing: true
+    gpc: objection
     terminal_equipment: true
     expires_after: 13mo
     channels: {web: }

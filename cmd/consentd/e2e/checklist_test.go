@@ -206,7 +206,7 @@ func recordOtherEvents(c *checklistCaller) {
 	anna := c.id("anna")
 	c.run("record set "+anna+" relationship=customer last_sale=2026-01-10", "APPLIED")
 	c.run("record object "+anna+" recommendations --at 2026-01-11", "APPLIED")
-	c.run("record lift-objection "+anna+" recommendations", "APPLIED")
+	c.run("record lift-objection "+anna+" recommendations --proof tickets/1", "APPLIED")
 	c.wantReason(anna, "recommendations", "LEGITIMATE_INTEREST")
 
 	c.run("record set "+anna+" birth_date=2020-01-10", "APPLIED")

@@ -35,8 +35,8 @@ func TestUserPages(t *testing.T) {
 		"event-reference.md": {`"is_final":true`, "APPLIED", "APPLIED"},
 		"audiences.md": {
 			"2 ids: 1 allowed, 1 denied", "customer_id,city\n16,Bonn\n",
-			`{"user":{"id":16},"score":0.9}`, "16::1193::5\n", "\n16\n", "including the 1 denied",
-			"17,DENY,NO_CONSENT", "subject\n16\n",
+			`{"user":{"id":16},"score":0.9}`, "16::1193::5\n", "\n16\n", "subject\n16\n",
+			"17,DENY,NO_CONSENT",
 		},
 		"decisions.md": {
 			"NO_CONSENT", "LEGITIMATE_INTEREST", "DENY PENDING", "ALLOW CONSENT", "DENY WITHDRAWN",
@@ -122,8 +122,8 @@ func TestShopPageCommands(t *testing.T) {
 
 	out, err := runScript(t, t.TempDir(), script, "CONSENTD="+checkout,
 		"CONSENTD_LISTEN=127.0.0.1:0", "CONSENTD_OPS_LISTEN=127.0.0.1:0")
-	if err != nil || !strings.Contains(out, "<form") || !strings.Contains(out, "EFFECT_APPLIED") {
-		t.Errorf("runScript() = %v, want nil, the sign-up form and EFFECT_APPLIED; output:\n%s",
+	if err != nil || !strings.Contains(out, "<form") || !strings.Contains(out, `"is_final":true`) {
+		t.Errorf("runScript() = %v, want nil, the sign-up form and a recorded form; output:\n%s",
 			err, out)
 	}
 }
