@@ -192,9 +192,8 @@ func (c *Client) Erase(ctx context.Context, subject string, otherIDs ...string) 
 	return c.erase(ctx, nil, append([]string{subject}, otherIDs...))
 }
 
-// EraseAt is like Erase, but sends the time of the erasure. Use it if a sync may still send the
-// person's old sales (see docs/requests.md#erasure). Pass the current time, because a newer consent
-// stays valid. Such a consent is logged.
+// EraseAt is like Erase, but sends the time of the erasure. A newer consent stays valid (see
+// docs/requests.md#erasure), and is logged.
 func (c *Client) EraseAt(
 	ctx context.Context, occurredAt time.Time, subject string, otherIDs ...string,
 ) error {
