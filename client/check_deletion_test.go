@@ -34,10 +34,10 @@ func TestDeletionCovers(t *testing.T) {
 
 // TestAliasGraph compares the aliases of each id with a naive search of the logins.
 func TestAliasGraph(t *testing.T) {
-	const invalid = "1.23457E+17"
+	const invalid, padded = "1.23457E+17", " 16"
 	// The values identify the spellings of one id. Missing ids have none.
 	keys := map[string]string{
-		"a": "a", "b": "b", "c": "c", "d": "d", "16": "16", " 16": "16", "16.0": "16",
+		"a": "a", "b": "b", "c": "c", "d": "d", "16": "16", padded: "16", "16.0": "16",
 		"bo@x.org": "bo", "Bo@X.org": "bo", invalid: invalid, "": "", "undefined": "",
 	}
 	someID := rapid.SampledFrom(slices.Sorted(maps.Keys(keys)))

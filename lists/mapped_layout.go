@@ -93,7 +93,10 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 
 	uses[subject] = cmp.Or(uses[subject], "subject")
 	f.describe(o, s, l, l.consent, uses)
-	return l, l.checkTitle(f)
+	if err := l.checkTitle(f); err != nil {
+		return nil, err
+	}
+	return l, nil
 }
 
 // checkTitle returns an error if a name such as unsubscribed.csv says that all rows are opt-outs,

@@ -478,7 +478,7 @@ class TestOptions(unittest.TestCase):
             lambda: client.check("anna", "news", also_known_as=0): "also_known_as is 0",
             lambda: client.check("anna", "news", also_known_as=False): "also_known_as is False",
             lambda: client.check("anna", "news", signals={"tcString": "CQ"}): "tcString",
-            lambda: next(client.segment("news", "anna")): "anna",
+            lambda: next(client.segment("news", "anna")): "a single string",
             lambda: next(client.segment("news", ["anna"], timeout="9")): "timeout is '9'",
             lambda: options(URL, timeout="200"): "timeout is '200'",
             lambda: options(URL, write_timeout=0): "write_timeout is 0",

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -155,11 +156,12 @@ func (d *strictDecoder) Transform(dst, src []byte, atEOF bool) (written, read in
 	}
 
 	if !d.isNotUTF8 {
-		input := append(d.partial, src[:read]...) //nolint:gocritic // reuses the buffer
+		d.partial = append(d.partial, src[:read]...)
+		input := d.partial
 		valid, _, invalid := encoding.UTF8Validator.Transform(input, input, atEOF && err == nil)
 		d.isNotUTF8 = errors.Is(invalid, encoding.ErrInvalidUTF8)
 		d.hasNonASCII = d.hasNonASCII || utf8.RuneCount(input[:valid]) < valid
-		d.partial = append(input[:0], input[valid:]...)
+		d.partial = slices.Delete(d.partial, 0, valid)
 	}
 	if atEOF && err == nil && d.hasNonASCII && !d.isNotUTF8 {
 		err = errIsUTF8

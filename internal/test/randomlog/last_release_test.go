@@ -127,6 +127,7 @@ func (l *generator) writeUseAfterRandomSteps() {
 		steps = append(steps, writeOf(child), proven, wait(3*day), writeTour)
 	}
 	for range 5 {
+		//nolint:gocritic // a repeated step is drawn more often
 		steps = append(steps, oneOf(l, proven, confirmed, confirmed, confirmed,
 			writeOf(unproven), writeLink,
 			writeOf(eventFor(oneOf(l, event.Withdrawn, event.Suppressed, event.Objected))),
