@@ -99,6 +99,7 @@ func TestFailedOptOuts(t *testing.T) {
 		{"unreadable form", "POST /v1/forms", "", edit(form, "subject", "user"), invalid},
 		{"form without an id", "POST /v1/forms", "", edit(form, "anna", ""), invalid},
 		{"form without proof", "POST /v1/forms", "", edit(form, "forms/1", ""), ""},
+		{"form with a local time", "POST /v1/forms", "", edit(form, "00Z", "00"), ""},
 		{"misspelled form", "POST /v1/forms", "", edit(form, "newsletter", "adds"), missed},
 		{"form for a placeholder", "POST /v1/forms", "", edit(form, "anna", "null"), missed},
 		{"form with only a bad yes", "POST /v1/forms", "", edit(form, "refused", "granted"), ""},

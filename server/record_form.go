@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/api/protoevent"
+	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/optoutcount"
@@ -35,7 +35,7 @@ func (s *recordService) RecordForm(
 	failure := s.statuses.toStatus(ctx, consentv1.RecordService_RecordForm_FullMethodName, err)
 
 	// No retry can find the person behind a placeholder.
-	outcome.IsFinal = subjectid.IsUnset(r.GetSubject()) ||
+	outcome.IsFinal = subjectid.Placeholder(r.GetSubject()) != "" ||
 		outcome.GetOptOutsRecorded() && isPermanent(rpcerror.Reason(failure))
 	outcome.AwaitingConfirmation = nil // the list may not fit in the headers
 	return nil, rpcerror.Amend(failure.Err(), "", nil, outcome)
@@ -72,7 +72,7 @@ func (s *recordService) recordForm(
 	rejection := validateForm(r, target.now)
 	if rejection == nil {
 		written, rejection = s.writeByContent(ctx, target, events, "")
-		rejection = withFormFields(rejection, len(refusals))
+		rejection = rpcerror.RenameFields(rejection, formField)
 	}
 
 	// The opt-outs are recorded whatever else is wrong.
@@ -83,8 +83,11 @@ func (s *recordService) recordForm(
 		}
 
 		events = target.validOptOuts(refusals)
-		if isComplete = len(events) == len(refusals); !isComplete {
-			rejection = unwritableOptOut(rejection)
+		isComplete = len(events) == len(refusals)
+
+		// Only a valid opt-out for which the tenant has no room can be missing after another error.
+		if _, isInvalid := errors.AsType[*rpcerror.InvalidError](rejection); !isComplete && !isInvalid {
+			rejection = consent.ErrTooManyNames
 		}
 		if len(events) == 0 {
 			return rejection
@@ -124,18 +127,64 @@ func choiceEvents(
 	return events
 }
 
-// validateForm checks what a form needs beyond valid events.
+
+// validateForm checks what a form needs beyond valid events. It reports a mistake that loses an
+// opt-out before any other.
 func validateForm(r *consentv1.RecordFormRequest, now consent.Time) error {
-	proof := r.GetEvidence()
-	isValidMethod := proof.GetMethod() >= consentv1.Method_METHOD_WEB_FORM &&
-		proof.GetMethod() <= consentv1.Method_METHOD_BANNER
+	if _, err := convert.Subject(r.GetSubject(), nil); err != nil {
+		return err
+	}
+	if subjectid.Placeholder(r.GetSubject()) != "" {
+		return rpcerror.Invalid("subject", "it is a placeholder, which no check accepts: "+
+			"send the person's id")
+	}
+	if len(r.GetGranted())+len(r.GetRefused()) == 0 {
+		return rpcerror.Invalid("refused", "the form has no choices: set granted or refused")
+	}
+
+	return cmp.Or(
+		validateChoices("refused", r.GetRefused()),
+		validateChoices("granted", r.GetGranted()),
+		validateFormTime(r, now),
+		validateFormProof(r.GetEvidence()),
+	)
+}
+
+// validateChoices rejects an invalid name without quoting it, because it may be a person's id.
+func validateChoices(field string, names []string) error {
+	for i, name := range names {
+		if event.ValidPermission(strings.ToLower(name)) != nil {
+			return rpcerror.Invalid(field, "invalid name at position %d: use a to z, 0 to 9, "+
+				"_ - and ., such as newsletter/email", i+1)
+		}
+	}
+	return nil
+}
+
+func validateFormTime(r *consentv1.RecordFormRequest, now consent.Time) error {
 	at := protoevent.Time(r.GetSubmittedAt())
+	isPlausible := event.Event{OccurredAt: at}.WithPlausibleTime().OccurredAt != 0
 
 	switch {
-	case len(r.GetGranted())+len(r.GetRefused()) == 0:
-		return rpcerror.Invalid("refused", "the form has no choices: set granted or refused")
-	case at == 0:
+	case r.GetSubmittedAt() == nil:
 		return rpcerror.Invalid("submitted_at", "missing: send the time of the submission")
+	case !isPlausible:
+		return rpcerror.Invalid("submitted_at", "it is before 1980: check that the time is set, "+
+			"and that seconds aren't taken for milliseconds")
+	case len(r.GetGranted()) > 0 && at > now+convert.ClockSkew:
+		ahead := at.Std().Sub(now.Std()).Round(time.Second)
+		return rpcerror.WithText(apierrors.ErrFutureTime, "submitted_at is "+ahead.String()+
+			" in the future: check the time zone and the clock")
+	default:
+		return nil
+	}
+}
+
+func validateFormProof(proof *consentv1.Evidence) error {
+	isValidMethod := proof.GetMethod() >= consentv1.Method_METHOD_WEB_FORM &&
+		proof.GetMethod() <= consentv1.Method_METHOD_BANNER
+
+	switch {
 	case proof.GetReference() == "":
 		return rpcerror.Invalid("evidence.reference", "missing: send the id of the submission")
 	case proof.GetSource() == "":
@@ -143,49 +192,19 @@ func validateForm(r *consentv1.RecordFormRequest, now consent.Time) error {
 	case !isValidMethod:
 		return rpcerror.Invalid("evidence.method",
 			"must be one of web_form, app, banner, email, sms, phone, paper, in_person")
-	case len(r.GetGranted()) == 0:
-		return nil // the remaining rules are for consents
-	case at > now+convert.ClockSkew:
-		ahead := at.Std().Sub(now.Std()).Round(time.Second)
-		return rpcerror.WithText(apierrors.ErrFutureTime, "submitted_at is "+ahead.String()+
-			" in the future: check the time zone and the clock")
-	case subjectid.Placeholder(r.GetSubject()) != "":
-		return rpcerror.Invalid("subject", "it is a placeholder, which no check accepts: "+
-			"send the person's id")
 	default:
 		return nil
 	}
 }
 
-// withFormFields rewrites the field paths in a validation error from those of a form's events to
-// those of the form. The first events are the refusals.
-func withFormFields(err error, refusals int) error {
-	return rpcerror.RenameFields(err, func(field string) string {
-		var index int
-		if _, err := fmt.Sscanf(field, "events[%d].%s", &index, &field); err != nil {
-			return field
-		}
-
-		switch {
-		case field == "occurred_at":
-			return "submitted_at"
-		case !strings.HasPrefix(field, "scope"):
-			return field
-		case index < refusals:
-			return "refused"
-		default:
-			return "granted"
-		}
-	})
-}
-
-// unwritableOptOut returns the error for a form with an opt-out that can't be written. The
-// rejection may be about a consent instead, which would hide the more urgent mistake.
-func unwritableOptOut(rejection error) error {
-	_, isInvalid := errors.AsType[*rpcerror.InvalidError](rejection)
-	if isInvalid || errors.Is(rejection, consent.ErrTooManyNames) {
-		return rejection
+// formField returns the field of a form for the path of a field in its events.
+func formField(path string) string {
+	switch _, field, isOfEvent := strings.Cut(path, "]."); {
+	case !isOfEvent:
+		return path
+	case field == "occurred_at":
+		return "submitted_at"
+	default:
+		return field
 	}
-	return rpcerror.Invalid("refused", "a name can't be recorded: use a to z, 0 to 9, _ - and ., "+
-		"such as newsletter/email")
 }

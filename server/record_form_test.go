@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -18,6 +19,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 const formPolicy = `
@@ -162,6 +164,21 @@ func TestRecordFormOutcomes(t *testing.T) {
 			reason: invalid, field: "submitted_at", isRecorded: true, isFinal: true,
 		},
 		{
+			name:   "seconds for milliseconds",
+			change: func(f *form) { f.SubmittedAt = timestamppb.New(time.UnixMilli(1_800_000_000)) },
+			reason: invalid, field: "submitted_at", isRecorded: true, isFinal: true,
+		},
+		{
+			name:   "unset time",
+			change: func(f *form) { f.SubmittedAt = timestamppb.New(time.Time{}) },
+			reason: invalid, field: "submitted_at", isRecorded: true, isFinal: true,
+		},
+		{
+			name:   "malformed opt-out and no source",
+			change: func(f *form) { refuses("a b")(f); f.Evidence.Source = "" },
+			reason: invalid, field: "refused",
+		},
+		{
 			name: "no evidence", change: func(f *form) { f.Evidence = nil },
 			reason: invalid, field: "evidence.reference", isRecorded: true, isFinal: true,
 		},
@@ -248,8 +265,8 @@ func TestRecordFormWithoutAPerson(t *testing.T) {
 		{"placeholder's choices", formOf("customer-null", 0, "-ads", "stats"), "UNCOVERED", true},
 		{"placeholder's typo", formOf("undefined", 0, "-a b"), "INVALID_ARGUMENT", true},
 		{"placeholder's consent", formOf("undefined", 0, "stats"), "INVALID_ARGUMENT", true},
-		{"hidden device's opt-out", formOf(uuid.Nil.String(), 0, "-ads"), "", true},
-		{"hidden device's consent", formOf(uuid.Nil.String(), 0, "stats"), "INVALID_ARGUMENT", true},
+		{"nil UUID's opt-out", formOf(uuid.Nil.String(), 0, "-ads"), "INVALID_ARGUMENT", true},
+		{"nil UUID's consent", formOf(uuid.Nil.String(), 0, "stats"), "INVALID_ARGUMENT", true},
 		{"no id", formOf("", 0, "-ads"), "INVALID_ARGUMENT", false},
 		{"no choices", formOf(anna, 0), "INVALID_ARGUMENT", true},
 		{"unknown tenant", otherTenant, "UNCOVERED", false},
@@ -337,6 +354,21 @@ func TestFormFromASlowClockCancelsAConsent(t *testing.T) {
 	r.wantAllowed(t, anna, "ads", false)
 }
 
+// TestLastFormFromAFastClockWins sends two forms in the order in which an outbox does if the first
+// has to wait: the opt-out, the earlier consent, and the opt-out again.
+func TestLastFormFromAFastClockWins(t *testing.T) {
+	r := newFormRig(t)
+	for i, ahead := range []time.Duration{30 * time.Second, 4 * time.Minute} {
+		subject := fmt.Sprint("anna-", i)
+		optOut := formOf(subject, -ahead, "-ads")
+		r.mustSend(t, optOut)
+		r.mustSend(t, formOf(subject, -ahead+time.Second, "ads"))
+
+		r.mustSend(t, optOut)
+		r.wantAllowed(t, subject, "ads", false)
+	}
+}
+
 // TestResentFormAfterARetraction retracts a real opt-out, which its sender then sends again.
 func TestResentFormAfterARetraction(t *testing.T) {
 	r := newFormRig(t)
@@ -394,5 +426,43 @@ func TestErrorOfALargeFormFitsTheHeaders(t *testing.T) {
 	wantViolation(t, err, "granted")
 	if !outcome.GetIsFinal() || !outcome.GetOptOutsRecorded() {
 		t.Errorf("RecordForm() = %v, want it final, with the opt-outs recorded", outcome)
+	}
+}
+
+// TestFormWithUndecodableProof makes mistakes that only JSON allows.
+func TestFormWithUndecodableProof(t *testing.T) {
+	const form = `{"subject": "anna", "refused": ["recommendations/web"],
+		"submitted_at": "2100-01-31T12:00:00Z",
+		"evidence": {"method": "web_form", "source": "settings", "reference": "forms/2"}}`
+
+	for _, tt := range []struct {
+		edits      []string
+		field      string
+		isRecorded bool
+	}{
+		{[]string{"00Z", "00"}, "submitted_at", true},
+		{[]string{"submitted_at", "submittedAt", "00Z", "00"}, "submitted", true},
+		{[]string{"web_form", "webform"}, "evidence.method", true},
+		{[]string{`"forms/2"`, "2", "00Z", "00"}, "submitted_at", true},
+		{[]string{"source", "origin"}, "evidence", true},
+		{[]string{`"subject"`, `"tennant": "shop", "subject"`}, "unknown field", false},
+		{[]string{"00Z", "00", "}}", `}, "tennant": "shop"}`}, "submitted_at", false},
+	} {
+		r := newHTTPRig(t)
+		r.write(t, grant("anna", "recommendations/web"))
+		sent := strings.NewReplacer(tt.edits...).Replace(form)
+
+		reply, body := r.do(t, r.request(t, http.MethodPost, "/v1/forms", sent))
+
+		isFinal := strings.Contains(strings.ReplaceAll(body, " ", ""), `"is_final":true`)
+		namesMistake := strings.Contains(body, tt.field) && !strings.Contains(body, "missing")
+		if reply.StatusCode != http.StatusBadRequest || !namesMistake || isFinal != tt.isRecorded {
+			t.Errorf("POST %s = %s, want an error about %s with final = %t",
+				sent, body, tt.field, tt.isRecorded)
+		}
+		reason := reasonOf(t, r.check(t, "anna", "recommendations/web"))
+		if isRefused := reason == consentv1.Reason_REASON_REFUSED; isRefused != tt.isRecorded {
+			t.Errorf("after POST %s, the reason is %s, want refused = %t", sent, reason, tt.isRecorded)
+		}
 	}
 }

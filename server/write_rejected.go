@@ -7,12 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/api/protoevent"
+	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/auth"
@@ -155,15 +155,55 @@ func (s *recordService) writeByContent(
 	r.RequestId = t.contentID(r, callerID)
 
 	written, err := s.writeEvents(ctx, r)
-	isUnusableID := errors.Is(err, consent.ErrRequestExpired) ||
-		errors.Is(err, consent.ErrRequestFuture) || errors.Is(err, consent.ErrRequestReused)
-
-	// A retracted opt-out is recorded again only by a write that isn't taken for a retry.
-	if r.GetRequestId() != "" && (isUnusableID || len(written.GetStillRetracted()) > 0) {
-		r.RequestId = ""
-		return s.writeEvents(ctx, r)
+	switch {
+	case r.GetRequestId() == "":
+		return written, err
+	case errors.Is(err, consent.ErrRequestExpired), errors.Is(err, consent.ErrRequestFuture),
+		errors.Is(err, consent.ErrRequestReused):
+	case err != nil:
+		return nil, err
+	case len(written.GetStillRetracted()) == 0 && !t.isOvertaken(ctx, events, written):
+		return written, nil
 	}
-	return written, err
+
+	// The id is unusable, or the first attempt's opt-outs no longer apply as they should.
+	r.RequestId = ""
+	return s.writeEvents(ctx, r)
+}
+
+// isOvertaken reports whether an opt-out from a fast clock may have lost to an older consent. Anna
+// consents and then opts out, on a clock that is a minute ahead. The opt-out arrives first, and is
+// dated on arrival, so the delayed consent overrides it. Her outbox then resends the opt-out.
+func (t *writeTenant) isOvertaken(
+	ctx context.Context, sent []*consentv1.Event, written *consentv1.WriteEventsResponse,
+) bool {
+	stamp := protoevent.Time(written.GetStamp())
+	ahead := slices.DeleteFunc(slices.Clone(sent), func(ev *consentv1.Event) bool {
+		return protoevent.Time(ev.GetOccurredAt()) <= stamp || !optoutcount.MayBlock(ev)
+	})
+	if len(ahead) == 0 {
+		return false
+	}
+
+	// In doubt, the opt-out is written again, which can only deny.
+	if t.loadNewest(ctx) != nil || t.tenant == nil {
+		return true
+	}
+	optOuts, err := convert.SubjectEvents(ahead, t.tenant, t.now)
+	if err != nil {
+		return true
+	}
+
+	buf := new(rules.Buffer)
+	return slices.ContainsFunc(optOuts, func(e event.SubjectEvent) bool {
+		record, err := t.shared.State.Record(ctx, t.tenant, e.Subject, buf)
+		if err != nil {
+			return true
+		}
+		isOlder := func(c event.LaterConsent) bool { return c.At <= e.Event.OccurredAt }
+		asRecorded := e.Event.Clamped(stamp)
+		return slices.ContainsFunc(record.LaterConsents(asRecorded, t.tenant.Names), isOlder)
+	})
 }
 
 // contentID returns a UUIDv7 that depends only on a request and the caller's request id. It returns
@@ -171,7 +211,7 @@ func (s *recordService) writeByContent(
 func (t *writeTenant) contentID(r *consentv1.WriteEventsRequest, callerID string) string {
 	at := protoevent.Time(r.GetEvents()[0].GetOccurredAt())
 	if id, err := uuid.Parse(callerID); err == nil && backend.RequestID(id).HasTime() {
-		at = consent.TimeOf(time.Unix(id.Time().UnixTime()))
+		at = requestTime(backend.RequestID(id))
 	}
 
 	content, err := proto.MarshalOptions{Deterministic: true}.Marshal(r)

@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/internal/api/backend"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/uuid"
+	"google.golang.org/protobuf/types/known/timestamppb"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -73,12 +74,15 @@ func (r *replica) tryToWrite(ctx context.Context, w Write) (Reply, error) {
 }
 
 func eventOf(w Write) *consentv1.Event {
-	kind := consentv1.EventKind_EVENT_KIND_GRANTED
+	// The checkers expect writes to apply in the order of the log. Without a time, a consent would
+	// get that of its request id. A time shortly ahead is replaced with that of the log entry.
+	sentAt := time.Unix(uuid.UUID(w.RequestID).Time().UnixTime())
+	kind, at := consentv1.EventKind_EVENT_KIND_GRANTED, timestamppb.New(sentAt.Add(4*time.Minute))
 	if w.Kind == Withdraw {
-		kind = consentv1.EventKind_EVENT_KIND_WITHDRAWN
+		kind, at = consentv1.EventKind_EVENT_KIND_WITHDRAWN, nil
 	}
 	return &consentv1.Event{
-		Subject: w.Subject, Kind: kind,
+		Subject: w.Subject, Kind: kind, OccurredAt: at,
 		Scope: &consentv1.Scope{Permissions: []string{"newsletter/email"}},
 		Evidence: &consentv1.Evidence{
 			NoticeVersion: 1, Method: consentv1.Method_METHOD_WEB_FORM, Source: "chaos",

@@ -66,6 +66,9 @@ func (c *Context) DescribePermissionError(ctx context.Context, err error, named 
 	if !isRawStatus && !errors.Is(err, client.ErrUnknownPermission) {
 		return err
 	}
+	if strings.Contains(err.Error(), apierrors.SwappedText) {
+		return err // the name may be a person's id
+	}
 
 	switch described := c.CheckDeclared(ctx, named...); {
 	case errors.Is(described, client.ErrUnknownPermission):

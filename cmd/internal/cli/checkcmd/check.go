@@ -362,11 +362,17 @@ func newDecision(
 func (out *Output) exitStatus(c *cli.Context) error {
 	isMissing := false
 	for _, decision := range out.Decisions {
-		if decision.Error != nil {
+		switch {
+		case decision.Error == nil:
+			continue
+		case decision.Error.Reason == "UNKNOWN_PERMISSION":
+			// The message has the name, unless that may be a person's id.
+			c.Messagef("consentd: check failed: %s", decision.Error.Message)
+		default:
 			c.Messagef("consentd: check failed for %s: %s", decision.Permission,
 				decision.Error.Message)
-			isMissing = true
 		}
+		isMissing = true
 	}
 	switch {
 	case isMissing:

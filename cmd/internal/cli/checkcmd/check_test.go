@@ -284,3 +284,24 @@ func TestOnlyAllowSucceeds(t *testing.T) {
 		})
 	}
 }
+
+// TestSwappedArguments checks that the errors of commands, which end up in logs, don't quote the id.
+func TestSwappedArguments(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartShop(t)
+	for _, command := range [][]string{
+		{"check"},
+		{"check", "--explain"},
+		{"record", "withdraw"},
+		{"record", "grant", "--method", "web_form", "--source", "shop", "--proof", "forms/1"},
+	} {
+		for _, id := range []string{"user-4711", "Anna4711@example.com"} {
+			args := append(slices.Clone(command), "newsletter/email", id)
+			got := clitest.Ask(t, addr, args...)
+			if got.Code == 0 || got.Stderr == "" || strings.Contains(got.Stderr, "4711") {
+				t.Errorf("%q exited with %d, want an error without the id:\n%s",
+					args, got.Code, got.Stderr)
+			}
+		}
+	}
+}

@@ -187,7 +187,8 @@ func permissionName(arg string) (string, error) {
 	case event.ValidPermission(name) == nil:
 		return name, nil
 	case strings.Contains(arg, "@"):
-		remedy = "specify one id, followed by permissions, such as newsletter/email"
+		return "", cli.UsageErrorf("an email address is in the place of a permission: specify " +
+			"one id, followed by permissions, such as newsletter/email")
 	case strings.Contains(arg, ":"):
 		remedy = `put quotes around a date with its time, such as --at "2026-01-10 09:00"`
 	}

@@ -31,11 +31,11 @@ func TestHTTPDocs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Commands are indented, and continue on the next line after a backslash or a pipe.
-	command := regexp.MustCompile(`(?m)^    (?:curl|printf)(?:.*[\\|]\n)*.*$`)
+	// Commands are indented, and continue on the next line after a backslash, a pipe or a comma.
+	command := regexp.MustCompile(`(?m)^    (?:curl|printf)(?:.*[\\|,]\n)*.*$`)
 	commands := command.FindAllString(string(text), -1)
 	wanted := []string{
-		`"decision":"DECISION_`, `"effects":["EFFECT_APPLIED"]`, `"REASON_WITHDRAWN"`,
+		`"decision":"DECISION_`, `"opt_outs_recorded":true`, `"REASON_REFUSED"`, `"effects":["EFFECT_`,
 		`"considered":{"also_known_as":1,"tc_string":false,"gpp":false,"gpc":true}`,
 		`"status":{"code":0`,
 	}
