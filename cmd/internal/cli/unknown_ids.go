@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"strconv"
 	"strings"
 
 	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/lib/wording"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/spf13/pflag"
@@ -104,6 +106,8 @@ func (c *Context) countRecords(
 type AudienceGuard struct {
 	IDs, Aliases IDSample
 	NewIDs       bool // the user vouches for the format of the ids
+
+	held *heldOutput // nil without Hold
 }
 
 // minGuardedAudience is the smallest audience that an AudienceGuard stops. A few unknown people are
@@ -116,9 +120,64 @@ func (g *AudienceGuard) AddFlag(flags *pflag.FlagSet) {
 		"confirm that the ids have the right format, even if none of them has a record")
 }
 
+// Hold returns a writer that withholds an audience until Release is called, or Check passes. Unlike
+// a file, standard output can't be discarded. The caller must call Close.
+func (g *AudienceGuard) Hold(stdout io.Writer) io.Writer {
+	if g.NewIDs {
+		return stdout
+	}
+	g.held = &heldOutput{to: stdout}
+	return g.held
+}
+
+// Release writes the withheld output, and lets the rest through. Call it once somebody is denied,
+// because Check can no longer fail then.
+func (g *AudienceGuard) Release() error {
+	if g.held == nil {
+		return nil
+	}
+	defer g.Close()
+
+	g.held.isReleased = true
+	_, err := io.Copy(g.held.to, g.held.spool.Reader())
+	return err
+}
+
+// Close discards the withheld output.
+func (g *AudienceGuard) Close() {
+	if g.held != nil {
+		_ = g.held.spool.Close() // best-effort removal of a temporary file
+		g.held.spool = textfile.Spool{}
+		g.held = nil
+	}
+}
+
+// heldOutput spools its input until it is released.
+type heldOutput struct {
+	to         io.Writer
+	spool      textfile.Spool
+	isReleased bool
+}
+
+func (h *heldOutput) Write(p []byte) (int, error) {
+	if h.isReleased {
+		return h.to.Write(p)
+	}
+	return h.spool.Write(p)
+}
+
 // Check warns if almost no id has a record. It returns an error if none has, and if allAllowed
-// reports that nobody is denied.
+// reports that nobody is denied. Otherwise it releases the output.
 func (g *AudienceGuard) Check(
+	ctx context.Context, c *Context, server *client.Client, allAllowed func() (bool, error),
+) error {
+	if err := g.refuseUnknown(ctx, c, server, allAllowed); err != nil {
+		return err
+	}
+	return g.Release()
+}
+
+func (g *AudienceGuard) refuseUnknown(
 	ctx context.Context, c *Context, server *client.Client, allAllowed func() (bool, error),
 ) error {
 	if g.NewIDs {

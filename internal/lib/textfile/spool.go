@@ -43,7 +43,7 @@ func (s *Spool) Write(p []byte) (int, error) {
 }
 
 func spoolError(cause error) error {
-	return fmt.Errorf("failed to buffer the input (%w): set TMPDIR to a writable directory with "+
+	return fmt.Errorf("failed to buffer the data (%w): set TMPDIR to a writable directory with "+
 		"enough space", cause)
 }
 

@@ -33,6 +33,9 @@ func (p *Presumed) Add(row *Row) {
 	}
 }
 
+// HasDenial reports whether the records deny somebody, so that IsEverybody stays false.
+func (p *Presumed) HasDenial() bool { return p.hasDenial }
+
 // IsEverybody reports whether many people are allowed without a consent, and the records deny
 // nobody. The list's own opt-outs don't count, because they deny under any id.
 func (p *Presumed) IsEverybody() bool { return len(p.ids) >= minPresumed && !p.hasDenial }

@@ -324,6 +324,11 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 	}
 	f.warnOfJSONName(c)
 
+	if isAudience := !f.deletions && !f.optOutTimes; isAudience && file == nil && to != io.Discard {
+		to = f.guard.Hold(to)
+		defer f.guard.Close()
+	}
+
 	s := &segment{
 		list:     list,
 		format:   f.format(),
@@ -759,6 +764,11 @@ func (s *segment) addRow(row *segmentRow, reason consent.Reason) error {
 
 	outcome := s.outcomeOf(reason)
 	outcome.rows++
+	if !reason.Allows() {
+		if err := s.guard.Release(); err != nil {
+			return err
+		}
+	}
 
 	switch {
 	case s.format == decisionsCSV:

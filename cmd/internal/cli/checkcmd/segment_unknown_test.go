@@ -61,3 +61,24 @@ func TestWatchOfUnknownPeople(t *testing.T) {
 	defer w.end()
 	w.waitFor(t, "answer hash-100 LEGITIMATE_INTEREST")
 }
+
+// TestRefusedAudienceIsNotPrinted needs more output than fits in a buffer.
+func TestRefusedAudienceIsNotPrinted(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t, 2)
+	strangers := numberedRows("hash-%d\n", 20_000)
+	in := clitest.WriteFile(t, "in.csv", "id\n"+strangers)
+
+	for _, flags := range []string{"", "--out -", "--only all", "--keep-columns"} {
+		got := clitest.Ask(t, addr, append(strings.Fields("segment reco "+flags), "--in", in)...)
+		if got.Code != cli.ExitFailed || got.Stdout != "" {
+			t.Errorf("segment %s exits with %d after %d bytes, want a refusal without output",
+				flags, got.Code, len(got.Stdout))
+		}
+	}
+
+	in = clitest.WriteFile(t, "in.csv", "id\n"+strangers+"2\n"+strangers)
+	if got := clitest.Must(t, addr, "segment", "reco", "--in", in); got != strangers+strangers {
+		t.Errorf("segment with a denial wrote %d bytes, want %d", len(got), 2*len(strangers))
+	}
+}

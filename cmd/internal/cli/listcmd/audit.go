@@ -189,6 +189,8 @@ func runAudit(
 	to := c.Stdout
 	if f.out == "-" {
 		c.Stdout = c.Stderr
+		to = f.guard.Hold(to)
+		defer f.guard.Close()
 	}
 
 	progress := c.NewProgress()
@@ -306,6 +308,12 @@ func (r *auditRun) add(row *listaudit.Row, done, total int64) error {
 	if r.writer == nil {
 		return nil
 	}
+	if r.presumed.HasDenial() {
+		if err := r.flags.guard.Release(); err != nil {
+			return err
+		}
+	}
+
 	err := r.writer.Write(row)
 	if errors.Is(err, lists.ErrUnsplit) {
 		r.notes.unsplit++

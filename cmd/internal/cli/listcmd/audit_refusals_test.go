@@ -83,6 +83,29 @@ func TestAuditOfUnknownIDs(t *testing.T) {
 	}
 }
 
+func TestRefusedAuditIsNotPrinted(t *testing.T) {
+	t.Parallel()
+	addr := startWithPolicy(t, interestPolicy)
+	clitest.Must(t, addr, "record", "object", "known-7", "stats")
+	var list strings.Builder
+	list.WriteString("user_id\n")
+	for n := range 20_000 {
+		fmt.Fprintf(&list, "hash-%d\n", n)
+	}
+	audit := func(list string) clitest.Result {
+		return clitest.Ask(t, addr, "audit", clitest.WriteFile(t, "list.csv", list),
+			"--permission", "stats", "--only", "allow", "--out", "-")
+	}
+
+	if got := audit(list.String()); got.Code != cli.ExitFailed || got.Stdout != "" {
+		t.Errorf("audit exits with %d after %d bytes, want a refusal without output",
+			got.Code, len(got.Stdout))
+	}
+	if got := audit(list.String() + "known-7\n"); got.Stdout != list.String() {
+		t.Errorf("audit with a denial wrote %d bytes, want %d", len(got.Stdout), list.Len())
+	}
+}
+
 func TestEmptyArray(t *testing.T) {
 	t.Parallel()
 	addr := startWithPolicy(t, interestPolicy)
