@@ -116,7 +116,7 @@ func TestChangedIDs(t *testing.T) {
 		clean, changed = ids(2)
 		clitest.Must(t, addr, "record", "object", changed, "reco")
 		all.want(t, clean, "reco", false)
-		clitest.Must(t, addr, "record", "lift-objection", changed, "reco")
+		clitest.Must(t, addr, "record", "lift-objection", changed, "reco", "--proof", "tickets/1")
 		all.want(t, clean, "reco", true)
 		all.want(t, changed, "reco", true)
 

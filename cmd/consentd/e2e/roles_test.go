@@ -114,7 +114,9 @@ func TestCommandsWithOneRole(t *testing.T) {
 		{"erase", "record erase anna", cli.ExitDone, unseen},
 		{"refuse", "record object anna --all --marketing", cli.ExitDone, unseen},
 		{"refuse", "record grant anna newsletter/email", cli.ExitFailed, "requires forms or record ("},
-		{"refuse", "import " + list + " --permission newsletter/email", cli.ExitDone,
+		{"refuse", "import " + list + " --permission newsletter/email", cli.ExitFailed,
+			"may be new"}, // the role can't tell whether the repeated opt-out is still in effect
+		{"refuse", "import " + list + " --permission newsletter/email --old-opt-outs", cli.ExitDone,
 			"skipped the check of the id format"}, // the list contains an opt-out
 		{"check", "check anna newsletter/email -o json", cli.ExitDenied, ""},
 		{"check", "check anna newsletter/pigeon", cli.ExitFailed, "UNKNOWN_PERMISSION"},

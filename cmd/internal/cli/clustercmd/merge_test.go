@@ -51,8 +51,10 @@ func (m *merging) record(addr string, lines ...string) {
 		case "grant":
 			args = append(args, calls, "--method", "web_form", "--source", addr, "--proof", line,
 				"--notice-version", "3")
-		case "withdraw", "object", "lift-objection":
+		case "withdraw", "object":
 			args = append(args, calls)
+		case "lift-objection":
+			args = append(args, calls, "--proof", line)
 		}
 		clitest.Must(m.t, addr, args...)
 	}

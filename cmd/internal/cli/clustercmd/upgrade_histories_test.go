@@ -53,7 +53,9 @@ func randomEvent(random *rand.Rand, now time.Time) *consentv1.Event {
 	if e.GetKind() < consentv1.EventKind_EVENT_KIND_SUPPRESSED {
 		e.Scope = &consentv1.Scope{Permissions: []string{permission}}
 	}
-	if e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED || random.IntN(2) == 0 {
+	needsEvidence := e.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED ||
+		e.GetKind() == consentv1.EventKind_EVENT_KIND_UNSUPPRESSED
+	if needsEvidence || random.IntN(2) == 0 {
 		e.Evidence = &consentv1.Evidence{
 			Reference: fmt.Sprint("form-", random.IntN(40)), Source: "shop", NoticeVersion: 3,
 			Method: consentv1.Method_METHOD_WEB_FORM,
