@@ -58,23 +58,53 @@ func (d *DeletionDecider) Decide(records []Record) Deletion {
 		return Deletion{Reason: consent.ReasonRestricted}
 	}
 
+	if !isAdvertising(&d.permission) {
+		records = slices.Clone(records)
+		for i, r := range records {
+			records[i] = r.withoutSignalObjections()
+		}
+	}
+
 	var eval evaluation
 	var question Question
 	d.read(&eval, &question, records[0].WithAliases(records[1:], d.tenant))
 
 	// An erasure of this id and an opt-out of advertising reach every basis.
+	erasedOrObjectedAt := eval.optOutOfAllBases()
 	if id := eval.firstMatch(consent.BasisNone); id != ruleNone {
+		// Anna is erased, and later signs up again. The law requires her new invoices.
+		hasReturned := id == ruleErased && records[0].Newest() > erasedOrObjectedAt
+		if reason := d.requiredByLaw(); reason != 0 && hasReturned {
+			return Deletion{UpTo: erasedOrObjectedAt, Reason: reason}
+		}
 		return Deletion{UpTo: event.MaxTime, Reason: eval.table.reasons[id]}
 	}
 
 	deletion := d.decideByBases(&eval)
-	erasedOrObjectedAt := eval.optOutOfAllBases()
 	if deletion.UpTo > erasedOrObjectedAt {
-		if reason := d.reasonToKeep(records); reason != 0 {
+		if reason := d.reasonToKeep(records, eval.optOutOfBases()); reason != 0 {
 			return Deletion{UpTo: erasedOrObjectedAt, Reason: reason}
 		}
 	}
 	return deletion
+}
+
+// withoutSignalObjections returns the record without the objections to processing that come from
+// Global Privacy Control or a GPP string, because those are opt-outs of advertising. A signal is
+// recorded as objections to processing and to profiling, for one permission and at the same time.
+func (r Record) withoutSignalObjections() Record {
+	isOfSignal := func(word uint64) bool {
+		kind, id, at := factOf(word)
+		return kind == factKind(MarkObjectedProcessing) && id != 0 &&
+			r.fact(factKind(MarkObjectedProfiling), id) == at
+	}
+
+	facts := r.facts()
+	if !slices.ContainsFunc(facts, isOfSignal) {
+		return r
+	}
+	others := slices.DeleteFunc(slices.Clone(facts), isOfSignal)
+	return slices.Concat(r[:len(r)-len(facts)], others)
 }
 
 // read fills in the evaluation of a record, and its question.
@@ -121,22 +151,56 @@ func (d *DeletionDecider) decideByBases(eval *evaluation) Deletion {
 // zero (Art. 17(1)(b), (c) GDPR). It ignores the order of the bases, and the rules that deny only a
 // use of the data. For example, Anna withdraws under the bases consent and contract. Checks then
 // deny, but her contract still needs the data.
-func (d *DeletionDecider) reasonToKeep(records []Record) consent.Reason {
+func (d *DeletionDecider) reasonToKeep(records []Record, optedOutAt consent.Time) consent.Reason {
+	if reason := d.requiredByLaw(); reason != 0 {
+		return reason
+	}
+
+	mayHaveContract := func(r Record) bool {
+		hasEnded := r.attributes().isFalse(answerContract)
+		return hasContract(r) || (d.lostFactsAt(r) != 0 && !hasEnded)
+	}
+	// Grounds override only an earlier opt-out, so an older erasure has removed none that apply.
+	mayHaveLostGrounds := d.permission.OverridingGround != "" && optedOutAt != 0 &&
+		slices.ContainsFunc(records, func(r Record) bool { return d.lostFactsAt(r) >= optedOutAt })
+	mayHaveGrounds := func(basis consent.Basis) bool {
+		return mayHaveLostGrounds || d.hasGrounds(records, basis)
+	}
+
 	for _, basis := range d.permission.Bases {
 		switch {
-		case basis == consent.BasisLegalObligation:
-			return consent.ReasonLegalObligation
-		case basis == consent.BasisVitalInterest:
-			return consent.ReasonVitalInterest
-		case basis == consent.BasisContract && slices.ContainsFunc(records, hasContract):
+		case basis == consent.BasisContract && slices.ContainsFunc(records, mayHaveContract):
 			return consent.ReasonContract
-		case basis == consent.BasisLegitimateInterest && d.hasGrounds(records, basis):
+		case basis == consent.BasisLegitimateInterest && mayHaveGrounds(basis):
 			return consent.ReasonLegitimateInterest
-		case basis == consent.BasisPublicTask && d.hasGrounds(records, basis):
+		case basis == consent.BasisPublicTask && mayHaveGrounds(basis):
 			return consent.ReasonPublicTask
 		}
 	}
 	return 0
+}
+
+// requiredByLaw returns the reason of a listed basis that needs no fact about the person, or zero.
+func (d *DeletionDecider) requiredByLaw() consent.Reason {
+	switch {
+	case d.permission.HasBasis(consent.BasisLegalObligation):
+		return consent.ReasonLegalObligation
+	case d.permission.HasBasis(consent.BasisVitalInterest):
+		return consent.ReasonVitalInterest
+	default:
+		return 0
+	}
+}
+
+// lostFactsAt returns the time of the latest erasure that must delete none of the data, or zero.
+// Such an erasure is retracted, or the permission is exempt from it. It has still removed the id's
+// contract and grounds from the record, but not the opt-outs that they overrode.
+func (d *DeletionDecider) lostFactsAt(r Record) consent.Time {
+	at := r.subjectTime(erasureRetracted)
+	if isExemptFromErasure(&d.permission) {
+		at = max(at, r.ErasedAt())
+	}
+	return at
 }
 
 func hasContract(r Record) bool { return r.attributes().isTrue(answerContract) }

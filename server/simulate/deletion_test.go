@@ -23,7 +23,7 @@ const (
 // storedFor has the settings of the purposes for which data is stored. The oracle reads them as
 // text. Several purposes lack the marketing keys on purpose.
 var storedFor = map[string]string{
-	"ads":      "bases: [consent], profiling_for_marketing: true",
+	"ads":      "bases: [consent], profiling_for_marketing: true, gpc: ignore",
 	"short":    "bases: [consent], direct_marketing: false, expires_after: 3d",
 	"unset":    "bases: [consent]",
 	"similar":  "bases: [legitimate_interest], " + interestKeys,
@@ -39,6 +39,9 @@ var storedFor = map[string]string{
 	"fraud":    "bases: [legitimate_interest], " + groundsKeys,
 	"claims": "bases: [legitimate_interest], " + groundsKeys +
 		", exempt_from: {erasure: legal_claims, restriction: legal_claims}",
+	"disputes": "bases: [contract, legitimate_interest], " + contractKeys + ", " + interestKeys +
+		", exempt_from: {erasure: legal_claims}",
+	"sharing": "bases: [legitimate_interest], gpc: objection, " + interestKeys,
 }
 
 // The actions that only deletions depend on.
@@ -123,6 +126,14 @@ func (h household) deleteUpTo(purpose, own string, deleteExpired bool) int {
 			under(id, hasGrounds) > max(optedOutOn(id), under(id, erases))
 	}
 
+	// An erasure removes contracts and grounds, which an exempt purpose may still need.
+	mayHaveLostBasis := func(id string) bool {
+		day := under(id, erases)
+		lostContract := has(contractKeys) && day > under(id, endsContract)
+		lostGrounds := has("overriding_grounds") && day > optedOutOn(own)
+		return has("erasure:") && (lostContract || lostGrounds)
+	}
+
 	if h.unrevoked(ids, "", restricts, unrestricts) > 0 {
 		return 0
 	}
@@ -144,11 +155,16 @@ func (h household) deleteUpTo(purpose, own string, deleteExpired bool) int {
 	// A consent that a later opt-out has canceled doesn't end an erasure.
 	canceledOn := max(ofAllBases, h.lastDay(ids, withdraws, refuses, erases))
 	isExpired := has("expires_after: 3d") && consentedOn > 0 && len(h)-consentedOn >= 3
+	isRequired := has("[vital_interest") || has("statute")
+	hasReturned := slices.ContainsFunc(h[under(own, erases):],
+		func(s step) bool { return s.id == own })
 	switch {
+	case isRequired && hasReturned:
+		return ofAllBases
 	case ofAllBases > 0 && consentedOn < canceledOn && !hasContract(own):
 		return everything
-	case has("[vital_interest"), has("statute"), slices.ContainsFunc(ids, hasContract),
-		slices.ContainsFunc(ids, hasGroundsUnder):
+	case isRequired, slices.ContainsFunc(ids, hasContract),
+		slices.ContainsFunc(ids, hasGroundsUnder), slices.ContainsFunc(ids, mayHaveLostBasis):
 		return ofAllBases
 	case latest > consentedOn, isExpired && deleteExpired:
 		return everything
@@ -237,7 +253,17 @@ func (h household) nextStep(r *replica, random dice, number int) step {
 	s.action = pick(random, consents, consents, consents, consents, overrides, withdraws, refuses,
 		objectsProcessing, liftsObjection, objectsMarketing, unsubscribes, suppresses, unsuppresses,
 		restricts, unrestricts, signsContract, signsContract, endsContract, erases, hasGrounds,
-		bounces, retracts, retracts, retracts)
+		bounces, sendsGPC, retracts, retracts, retracts)
+
+	if s.action == sendsGPC {
+		_, err := r.records.RecordSignal(r.t.Context(), &consentv1.RecordSignalRequest{
+			Subject: fmt.Sprint(s.id, "-", number), Signals: &consentv1.Signals{Gpc: true},
+		})
+		if err != nil {
+			r.t.Fatalf("RecordSignal() = %v, after\n%v", err, biography(h))
+		}
+		return s
+	}
 
 	var retraction *consentv1.Retraction
 	if s.action == retracts {
