@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/subjectid"
@@ -46,7 +47,8 @@ func (d Deletion) Covers(createdAt time.Time) bool {
 // customers yields ids with their aliases, such as cookies, and may repeat an id. It is read into
 // memory first. Each distinct id and alias then gets one Deletion, in order of appearance. A
 // customer is decided with their aliases, and an alias with its customers and their other aliases.
-// Empty ids and placeholders such as "undefined" are skipped, because they would connect strangers.
+// The server says which ids are spellings of each other. Empty ids and placeholders such as
+// "undefined" are skipped, because they would connect strangers.
 //
 // Requests are retried as in CheckSegment. An error ends the sequence, and comes with the zero
 // Deletion. It is consent.ErrUpgrade if a replica or sidecar is too old for this call.
@@ -54,20 +56,29 @@ func (c *Client) CheckDeletion(
 	ctx context.Context, q DeletionQuestion, customers iter.Seq2[string, []string],
 ) iter.Seq2[Deletion, error] {
 	return func(yield func(Deletion, error) bool) {
-		graph := newAliasGraph(customers)
+		graph, err := newAliasGraph(customers, func(ids []string) ([]string, error) {
+			response, err := c.askDeletions(ctx, &consentv1.CheckDeletionRequest{
+				Tenant: c.requestTenant, Permission: q.Permission, IdsToMatch: ids,
+			})
+			return response.GetMatchKeys(), err
+		})
+		if err != nil {
+			yield(Deletion{}, err)
+			return
+		}
+
 		request := &consentv1.CheckDeletionRequest{
 			Tenant: c.requestTenant, Permission: q.Permission, DeleteExpired: q.DeleteExpired,
 		}
-
 		for rest := graph.ids; len(rest) > 0; rest = rest[len(request.Owners):] {
 			request.Owners = graph.firstOwners(rest)
-			deletions, err := c.askDeletions(ctx, request)
+			response, err := c.askDeletions(ctx, request)
 			if err != nil {
 				yield(Deletion{}, err)
 				return
 			}
 
-			for i, d := range deletions {
+			for i, d := range response.GetDeletions() {
 				deletion := Deletion{
 					Subject: rest[i].text, All: d.GetAll(), Reason: consent.Reason(d.GetReason()),
 				}
@@ -82,10 +93,10 @@ func (c *Client) CheckDeletion(
 	}
 }
 
-// askDeletions returns one deletion for each owner of a request.
+// askDeletions returns a response with a deletion for each owner, and a key for each id to match.
 func (c *Client) askDeletions(
 	ctx context.Context, r *consentv1.CheckDeletionRequest,
-) ([]*consentv1.Deletion, error) {
+) (*consentv1.CheckDeletionResponse, error) {
 	// The replicas may not know that they lack restrictions which the near cache has seen.
 	if loss := c.near.knownLoss(); loss != nil {
 		return nil, asError(loss)
@@ -101,21 +112,24 @@ func (c *Client) askDeletions(
 		return nil, asError(errNoDeletions)
 	case err != nil:
 		return nil, err
-	case len(response.GetDeletions()) != len(r.GetOwners()):
+	case len(response.GetDeletions()) != len(r.GetOwners()),
+		len(response.GetMatchKeys()) != len(r.GetIdsToMatch()):
 		return nil, asError(errMismatch)
 	}
-	return response.GetDeletions(), nil
+	return response, nil
 }
 
 // aliasGraph connects customers with their aliases. It has one node for all spellings of an id, so
 // that a restricted cookie of anna@example.com also keeps the data of Anna@example.com.
 type aliasGraph struct {
-	ids   []spelledID // in order of appearance
-	nodes []aliasNode
+	ids []spelledID // in order of appearance
 
 	aliases, customers adjacency
+	spellings          adjacency // indexes of ids
 
-	// lastVisit numbers the searches for a person's ids, so that no search has to reset the nodes.
+	// visits has the last search for a person's ids that found each node. lastVisit numbers the
+	// searches, so that none has to reset the nodes.
+	visits    []int32
 	lastVisit int32
 }
 
@@ -123,12 +137,6 @@ type aliasGraph struct {
 type spelledID struct {
 	text string
 	node int32
-}
-
-type aliasNode struct {
-	id        int32 // the index of the first spelling
-	visit     int32 // the last search that found the node
-	isInvalid bool
 }
 
 // adjacency lists the neighbors of each node in one array, because a slice for each of millions of
@@ -158,26 +166,108 @@ func newAdjacency(nodes int, edges [][2]int32, end int) adjacency {
 
 func (a adjacency) of(node int32) []int32 { return a.neighbors[a.starts[node]:a.starts[node+1]] }
 
-func newAliasGraph(customers iter.Seq2[string, []string]) *aliasGraph {
-	b := aliasGraphBuilder{bySpelling: map[string]int32{}, byOtherKey: map[string]int32{}}
-	var edges [][2]int32
-	for customer, aliases := range customers {
-		from := b.nodeOf(customer)
-		for _, alias := range aliases {
-			if to := b.nodeOf(alias); from != noNode && to != noNode && to != from {
-				edges = append(edges, [2]int32{from, to})
-			}
-		}
+// noNode is the node of an id that names nobody.
+const noNode = -1
+
+// newAliasGraph reads the customers. keysOf returns the server's match keys, because only the
+// server knows which spellings it takes for one id.
+func newAliasGraph(
+	customers iter.Seq2[string, []string], keysOf func(ids []string) ([]string, error),
+) (*aliasGraph, error) {
+	ids, edges := readAliases(customers)
+	nodes, err := assignNodes(ids, keysOf)
+	if err != nil {
+		return nil, err
 	}
 
+	for i, edge := range edges {
+		edges[i] = [2]int32{ids[edge[0]].node, ids[edge[1]].node}
+	}
+	edges = slices.DeleteFunc(edges, func(edge [2]int32) bool {
+		return edge[0] == noNode || edge[1] == noNode || edge[0] == edge[1]
+	})
 	slices.SortFunc(edges, func(a, b [2]int32) int { return slices.Compare(a[:], b[:]) })
 	edges = slices.Compact(edges)
-	return &aliasGraph{
-		ids:       b.ids,
-		nodes:     b.nodes,
-		aliases:   newAdjacency(len(b.nodes), edges, 0),
-		customers: newAdjacency(len(b.nodes), edges, 1),
+
+	ids = slices.DeleteFunc(ids, func(id spelledID) bool { return id.node == noNode })
+	spellings := make([][2]int32, len(ids))
+	for i, id := range ids {
+		spellings[i] = [2]int32{id.node, int32(i)}
 	}
+
+	return &aliasGraph{
+		ids:       ids,
+		aliases:   newAdjacency(nodes, edges, 0),
+		customers: newAdjacency(nodes, edges, 1),
+		spellings: newAdjacency(nodes, spellings, 0),
+		visits:    make([]int32, nodes),
+	}, nil
+}
+
+// readAliases returns the distinct ids, and the indexes of each customer and alias among them.
+func readAliases(customers iter.Seq2[string, []string]) (ids []spelledID, edges [][2]int32) {
+	indexes := map[string]int32{}
+	indexOf := func(id string) int32 {
+		index, isKnown := indexes[id]
+		if !isKnown {
+			// An id may be a part of a long line, which it must not pin.
+			id, index = strings.Clone(id), int32(len(ids))
+			indexes[id] = index
+			ids = append(ids, spelledID{text: id})
+		}
+		return index
+	}
+
+	for customer, aliases := range customers {
+		from := indexOf(customer)
+		for _, alias := range aliases {
+			edges = append(edges, [2]int32{from, indexOf(alias)})
+		}
+	}
+	return ids, edges
+}
+
+// assignNodes gives the ids with the same key the same node, and returns the number of nodes.
+func assignNodes(ids []spelledID, keysOf func([]string) ([]string, error)) (int, error) {
+	nodes := make(map[string]int32, len(ids))
+	for chunk := range slices.Chunk(ids, checkcore.MaxDeletionIDs) {
+		texts := make([]string, len(chunk))
+		for i, id := range chunk {
+			texts[i] = sendableID(id.text)
+		}
+		keys, err := keysOf(texts)
+		if err != nil {
+			return 0, err
+		}
+
+		for i, key := range keys {
+			if key == texts[i] {
+				key = texts[i] // most ids are their own keys, and can share their memory
+			}
+
+			node, isKnown := nodes[key]
+			switch {
+			case key == "":
+				node = noNode
+			case !isKnown:
+				node = int32(len(nodes))
+				nodes[key] = node
+			}
+			chunk[i].node = node
+		}
+	}
+	return len(nodes), nil
+}
+
+// unreadableID is too long for an id, so the server doesn't answer for the person.
+var unreadableID = strings.Repeat("?", subjectid.MaxBytes+1)
+
+// sendableID replaces an invalid id that would fail the whole request.
+func sendableID(id string) string {
+	if len(id) > subjectid.MaxBytes || !utf8.ValidString(id) {
+		return unreadableID
+	}
+	return id
 }
 
 // firstOwners returns the owners of as many of the ids as fit in a request.
@@ -193,83 +283,42 @@ func (g *aliasGraph) firstOwners(ids []spelledID) (owners []*consentv1.DataOwner
 	return owners
 }
 
-// ownerOf returns an id with the person's other ids. If one is invalid, or there are too many, it
-// returns an owner without a subject, which gets no answer.
+// ownerOf returns an id with every spelling of the person's ids. If there are too many, it returns
+// an owner without a subject, which gets no answer.
 func (g *aliasGraph) ownerOf(id spelledID) *consentv1.DataOwner {
 	g.lastVisit++
-	own := &g.nodes[id.node]
-	own.visit = g.lastVisit
 
 	var others []string
-	add := func(nodes []int32) (isUsable bool) {
+	add := func(nodes ...int32) (fits bool) {
+		// The lengths are checked first, so that each cookie of "guest" takes constant time.
 		if len(nodes) > checkcore.MaxDeletionAliases {
 			return false
 		}
-		for _, index := range nodes {
-			node := &g.nodes[index]
-			if node.isInvalid {
-				return false
+		for _, node := range nodes {
+			if g.visits[node] == g.lastVisit {
+				continue
 			}
-			if node.visit != g.lastVisit {
-				node.visit = g.lastVisit
-				others = append(others, g.ids[node.id].text)
+			g.visits[node] = g.lastVisit
+
+			for _, index := range g.spellings.of(node) {
+				if text := g.ids[index].text; text != id.text {
+					others = append(others, sendableID(text))
+				}
+				if len(others) > checkcore.MaxDeletionAliases {
+					return false
+				}
 			}
 		}
-		return len(others) <= checkcore.MaxDeletionAliases
+		return true
 	}
 
 	customers := g.customers.of(id.node)
-	isUsable := !own.isInvalid && add(g.aliases.of(id.node)) && add(customers)
-	for i := 0; isUsable && i < len(customers); i++ {
-		isUsable = add(g.aliases.of(customers[i]))
+	fits := add(id.node) && add(g.aliases.of(id.node)...) && add(customers...)
+	for i := 0; fits && i < len(customers); i++ {
+		fits = add(g.aliases.of(customers[i])...)
 	}
-	if !isUsable {
+	if !fits {
 		return new(consentv1.DataOwner)
 	}
-	return &consentv1.DataOwner{Subject: id.text, AlsoKnownAs: others}
-}
-
-// noNode is the node of a missing id.
-const noNode = -1
-
-// aliasGraphBuilder collects the ids and nodes of an aliasGraph.
-type aliasGraphBuilder struct {
-	ids        []spelledID
-	nodes      []aliasNode
-	bySpelling map[string]int32
-	byOtherKey map[string]int32 // by canonical form, for the ids that were spelled differently
-}
-
-// nodeOf returns the node of an id, which it adds if necessary.
-func (b *aliasGraphBuilder) nodeOf(id string) int32 {
-	if node, isKnown := b.bySpelling[id]; isKnown {
-		return node
-	}
-
-	key, fault := subjectid.Checkable(id, false)
-	if fault != "" && checkcore.IsNobody(id) {
-		return noNode
-	}
-
-	// An id may be a part of a long line, which it must not pin.
-	id = strings.Clone(id)
-	if key = subjectid.Restored(key); fault != "" || key == id {
-		key = id
-	}
-
-	node, isKnown := b.bySpelling[key]
-	if !isKnown {
-		node, isKnown = b.byOtherKey[key]
-	}
-	if !isKnown {
-		node = int32(len(b.nodes))
-		b.nodes = append(b.nodes, aliasNode{id: int32(len(b.ids)), isInvalid: fault != ""})
-	}
-	if key != id {
-		b.byOtherKey[strings.Clone(key)] = node
-	}
-
-	b.bySpelling[id] = node
-	b.ids = append(b.ids, spelledID{text: id, node: node})
-	return node
+	return &consentv1.DataOwner{Subject: sendableID(id.text), AlsoKnownAs: others}
 }

@@ -3,7 +3,6 @@ package client
 import (
 	"maps"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -34,21 +33,29 @@ func TestDeletionCovers(t *testing.T) {
 
 // TestAliasGraph compares the aliases of each id with a naive search of the logins.
 func TestAliasGraph(t *testing.T) {
-	const invalid, padded = "1.23457E+17", " 16"
-	// The values identify the spellings of one id. Missing ids have none.
+	// The values are the server's match keys.
 	keys := map[string]string{
-		"a": "a", "b": "b", "c": "c", "d": "d", "16": "16", padded: "16", "16.0": "16",
-		"bo@x.org": "bo", "Bo@X.org": "bo", invalid: invalid, "": "", "undefined": "",
+		"a": "a", "b": "b", "c": "c", "d": "d", "16": "16", " 16": "16", "16.0": "16",
+		"Bo@X.org": "bo@x.org", "BO@x.org": "bo@x.org", "": "", "undefined": "",
+	}
+	keysOf := func(ids []string) (found []string, _ error) {
+		for _, id := range ids {
+			found = append(found, keys[id])
+		}
+		return found, nil
 	}
 	someID := rapid.SampledFrom(slices.Sorted(maps.Keys(keys)))
 
 	testrapid.Check(t, func(t *rapid.T) {
 		logins := rapid.SliceOfN(rapid.SliceOfN(someID, 2, 2), 1, 8).Draw(t, "logins")
-		graph := newAliasGraph(func(yield func(string, []string) bool) {
+		graph, err := newAliasGraph(func(yield func(string, []string) bool) {
 			for _, login := range logins {
 				yield(login[0], login[1:])
 			}
-		})
+		}, keysOf)
+		if err != nil {
+			t.Fatal(err)
+		}
 
 		var wantIDs, gotIDs []string
 		for _, id := range slices.Concat(logins...) {
@@ -73,19 +80,13 @@ func TestAliasGraph(t *testing.T) {
 					person[keys[login[1]]] = true
 				}
 			}
-			want := strings.Join(slices.Sorted(maps.Keys(person)), " ")
-			if person[invalid] {
-				want = ""
-			}
+			want := slices.DeleteFunc(slices.Sorted(slices.Values(wantIDs)),
+				func(other string) bool { return other == id.text || !person[keys[other]] })
 
 			owner := graph.ownerOf(id)
-			found := []string{keys[owner.GetSubject()]}
-			for _, alias := range owner.GetAlsoKnownAs() {
-				found = append(found, keys[alias])
-			}
-			slices.Sort(found)
-			if got := strings.Join(found, " "); got != want {
-				t.Fatalf("ownerOf(%q) = %v, want the ids %q", id.text, owner, want)
+			got := slices.Sorted(slices.Values(owner.GetAlsoKnownAs()))
+			if owner.GetSubject() != id.text || !slices.Equal(got, want) {
+				t.Fatalf("ownerOf(%q) = %v, want the aliases %q", id.text, owner, want)
 			}
 		}
 		if !slices.Equal(gotIDs, wantIDs) {

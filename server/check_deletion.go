@@ -1,10 +1,13 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
 	"slices"
+	"strings"
+	"unicode"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/subjectid"
@@ -28,7 +31,7 @@ func (s *permissionService) CheckDeletion(
 	}
 
 	owners := r.GetOwners()
-	ids := len(owners)
+	ids := len(owners) + len(r.GetIdsToMatch())
 	for _, owner := range owners {
 		ids += len(owner.GetAlsoKnownAs())
 	}
@@ -52,6 +55,14 @@ func (s *permissionService) CheckDeletion(
 		return nil, err
 	}
 	defer job.End()
+
+	response.MatchKeys = make([]string, len(r.GetIdsToMatch()))
+	for i, id := range r.GetIdsToMatch() {
+		job.Pace()
+		if response.MatchKeys[i], err = call.matchKey(ctx, id); err != nil {
+			return nil, err
+		}
+	}
 
 	response.Deletions = make([]*consentv1.Deletion, len(owners))
 	for i, owner := range owners {
@@ -99,7 +110,10 @@ func (s *permissionService) startDeletionCall(
 	}
 	permission := tenant.Policy.Permission(r.GetPermission())
 	if permission == nil {
-		subject := r.GetOwners()[0].GetSubject()
+		var subject string
+		if owners := r.GetOwners(); len(owners) > 0 {
+			subject = owners[0].GetSubject()
+		}
 		return nil, nil, rpcerror.UnknownPermission(tenant, r.GetPermission(), subject)
 	}
 
@@ -120,12 +134,61 @@ func (s *permissionService) startDeletionCall(
 	}, nil
 }
 
+// matchKey returns the key that all spellings of an id share, or "" if the id names nobody.
+func (c *deletionCall) matchKey(ctx context.Context, id string) (string, error) {
+	form, isValid, err := c.normalize(ctx, id)
+	if err != nil || isValid || form == "" {
+		return cmp.Or(subjectid.RestoredForm(form), form), err
+	}
+
+	// The opt-outs of "Bo <bo@example.com>" are recorded under the address, so the doubt about that
+	// id concerns the address too.
+	if addresses := subjectid.AddressesIn(id, c.tenant.KeepsCase()); len(addresses) == 1 {
+		return addresses[0], nil
+	}
+	return id, nil
+}
+
+// normalize returns the canonical form of a valid id, and an invalid id unchanged. The form is
+// empty if the id names nobody.
+func (c *deletionCall) normalize(
+	ctx context.Context, id string,
+) (form string, isValid bool, _ error) {
+	form, fault := subjectid.Checkable(id, c.tenant.KeepsCase())
+	switch {
+	case fault != "" && checkcore.IsNobody(id):
+		return "", false, nil
+	case fault != "":
+		return id, false, nil
+	case !mayBeMissing(form):
+		return form, true, nil
+	}
+
+	// A restricted id keeps the data of everybody whom it connects, so it can do no harm.
+	record, err := c.state.Record(ctx, c.tenant, form, &c.buffer)
+	if err != nil || record.RestrictedAt() == 0 {
+		return "", false, err
+	}
+	return form, true, nil
+}
+
+// mayBeMissing reports whether a valid id is also what exports write for a missing one. Checks
+// accept it, because connecting strangers only denies more there.
+func mayBeMissing(id string) bool {
+	switch id = strings.TrimSpace(id); id {
+	case "NA", "NaT", "NA_character_", "NA_integer_", "NA_real_", "#NV", `\\N`,
+		"unknown", "Unknown", "UNKNOWN", "(not set)":
+		return true
+	}
+	return strings.TrimFunc(id, unicode.IsPunct) == ""
+}
+
 // decide returns the zero Deletion if the owner can get no answer.
 func (c *deletionCall) decide(
 	ctx context.Context, owner *consentv1.DataOwner,
 ) (rules.Deletion, error) {
-	if !c.setIDs(owner) {
-		return rules.Deletion{}, nil
+	if isUsable, err := c.setIDs(ctx, owner); !isUsable {
+		return rules.Deletion{}, err
 	}
 	if err := c.readPerson(ctx); err != nil {
 		return rules.Deletion{}, err
@@ -148,22 +211,26 @@ func (c *deletionCall) decide(
 }
 
 // setIDs normalizes the owner's ids. It returns false if one is unreadable, or there are too many.
-func (c *deletionCall) setIDs(owner *consentv1.DataOwner) bool {
-	subject, fault := subjectid.Checkable(owner.GetSubject(), c.tenant.KeepsCase())
-	if fault != "" || len(owner.GetAlsoKnownAs()) > checkcore.MaxDeletionAliases {
-		return false
+func (c *deletionCall) setIDs(ctx context.Context, owner *consentv1.DataOwner) (bool, error) {
+	subject, isValid, err := c.normalize(ctx, owner.GetSubject())
+	if !isValid || len(owner.GetAlsoKnownAs()) > checkcore.MaxDeletionAliases {
+		return false, err
 	}
 
 	c.ids = append(c.ids[:0], subject)
 	for _, alias := range owner.GetAlsoKnownAs() {
-		id, fault := subjectid.Checkable(alias, c.tenant.KeepsCase())
-		if fault == "" {
+		id, isValid, err := c.normalize(ctx, alias)
+		switch {
+		case err != nil:
+			return false, err
+		case id == "", id == subject: // as an alias, the subject's erasure would be a withdrawal
+		case !isValid:
+			return false, nil
+		default:
 			c.ids = append(c.ids, id)
-		} else if !checkcore.IsNobody(alias) {
-			return false
 		}
 	}
-	return true
+	return true, nil
 }
 
 // readPerson reads the records of c.ids as of one revision. Otherwise it could see an opt-out under

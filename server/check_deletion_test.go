@@ -24,7 +24,9 @@ func deletionRequest(owners ...*consentv1.DataOwner) *consentv1.CheckDeletionReq
 func TestCheckDeletion(t *testing.T) {
 	r := newRig(t)
 	r.write(t, eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "recommendations/web"),
-		eventOf("held", consentv1.EventKind_EVENT_KIND_RESTRICTED))
+		eventOf("NA", consentv1.EventKind_EVENT_KIND_WITHDRAWN, "recommendations/web"),
+		eventOf("held", consentv1.EventKind_EVENT_KIND_RESTRICTED),
+		eventOf("?", consentv1.EventKind_EVENT_KIND_RESTRICTED))
 	cookies := slices.Repeat([]string{"cookie"}, checkcore.MaxDeletionAliases)
 
 	const deleted, unanswered = "true REASON_WITHDRAWN", "false REASON_UNSPECIFIED"
@@ -37,6 +39,8 @@ func TestCheckDeletion(t *testing.T) {
 		"unknown id":       {ownerOf("cookie"), "false REASON_NO_CONSENT"},
 		"restricted alias": {ownerOf(anna, "held"), "false REASON_RESTRICTED"},
 		"missing aliases":  {ownerOf(anna, "", " ", "undefined"), deleted},
+		"marker":           {ownerOf("cookie", "NA"), "false REASON_NO_CONSENT"},
+		"held marker":      {ownerOf(anna, "?"), "false REASON_RESTRICTED"},
 		"most aliases":     {ownerOf(anna, cookies...), deleted},
 		"too many aliases": {ownerOf(anna, append(cookies, "more")...), unanswered},
 		"rounded alias":    {ownerOf(anna, "1.23457E+17"), unanswered},
@@ -58,6 +62,31 @@ func TestCheckDeletion(t *testing.T) {
 	for _, owners := range [][]*consentv1.DataOwner{nil, full} {
 		_, err := r.permissions.CheckDeletion(background(t), deletionRequest(owners...))
 		wantViolation(t, err, "owners")
+	}
+}
+
+func TestMatchKeys(t *testing.T) {
+	r := newRig(t)
+	r.write(t, eventOf("?", consentv1.EventKind_EVENT_KIND_RESTRICTED))
+
+	for want, ids := range map[string][]string{
+		"16": {"16", " 16", "16.00", "\ufeff16", "16\u200b"},
+		"bo@bücher.example": {
+			"Bo@xn--bcher-kva.example", "bo@bu\u0308cher.example", "Bo <bo@bücher.example>",
+		},
+		"":            {"", " ", "undefined", "0.0", "NA", "-", "unknown", "(not set)"},
+		"?":           {"?"},
+		"12.345":      {"12.345"},
+		"1.23457E+17": {"1.23457E+17"},
+	} {
+		request := deletionRequest()
+		request.IdsToMatch = ids
+		response, err := r.permissions.CheckDeletion(background(t), request)
+
+		got := response.GetMatchKeys()
+		if err != nil || !slices.Equal(got, slices.Repeat([]string{want}, len(ids))) {
+			t.Errorf("keys of %q = %q, %v, want %q for each", ids, got, err, want)
+		}
 	}
 }
 

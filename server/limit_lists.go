@@ -112,8 +112,9 @@ var listLimits = map[protoreflect.FullName]listlimit.Limit{
 	},
 	"consent.v1.OwnDecision.also_known_as": aliasesLimit,
 
-	"consent.v1.CheckDeletionRequest.owners": deletionLimit,
-	"consent.v1.DataOwner.also_known_as":     deletionLimit,
+	"consent.v1.CheckDeletionRequest.owners":       deletionLimit,
+	"consent.v1.CheckDeletionRequest.ids_to_match": deletionLimit,
+	"consent.v1.DataOwner.also_known_as":           deletionLimit,
 
 	"consent.v1.WriteEventsRequest.events": {
 		Each:   maxEvents,

@@ -2,21 +2,22 @@
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime
 from functools import lru_cache
-from typing import Any, NamedTuple
+from itertools import chain, islice
+from typing import Any, NamedTuple, TypeVar
 
 from ._client import Client, check_seconds, to_json
 from ._ids import (
     check_not_text, float_limit_of, is_nobody, is_table, table_error, usable_id, values_of)
-from ._reasons import reasons
-from ._replies import parse
+from ._replies import ConsentdError, parse
 
 _MAX_IDS, _MAX_ALIASES = 10_000, 1000  # the server's limits per request, and per owner
 _UNREADABLE = "?" * 257  # too long for an id, so the server doesn't answer for the person
 
 _Owner = dict[str, Any]
+_T = TypeVar("_T")
 
 
 class Deletion(NamedTuple):
@@ -25,8 +26,8 @@ class Deletion(NamedTuple):
     up_to: float | None
     """The time of the newest data to delete, in Unix seconds. None is nothing, and math.inf all."""
     reason: str
-    """For logs. It is NO_ID for a missing id, and NO_ANSWER if one of the person's ids is invalid,
-    or if they have over 1,000 aliases."""
+    """For logs. It is NO_ID for a missing id or a placeholder, and NO_ANSWER if one of the person's
+    ids is invalid, or if they have over 1,000 aliases."""
 
     def covers(self, created_at: float | None) -> bool:
         """Returns whether to delete data from a time in Unix seconds. None and 0 count as old.
@@ -63,49 +64,71 @@ async def deletions(
                         'zip(table["customer_id"], table["cookie"])')
     timeout = max(check_seconds("timeout", timeout), client._timeout)
 
-    # A placeholder such as "undefined" would connect strangers. Only the server recognizes them.
-    graph = _AliasGraph(logins)
-    shared = [customer for customer, aliases in graph.aliases.items() if len(aliases) > 1]
-    for customer, reason in zip(shared, await reasons(client, permission, shared, timeout=timeout)):
-        if reason == "NO_ID":
-            del graph.aliases[customer]
-
-    def read(reply: bytes, _: float) -> dict[object, Deletion]:
-        found = (_deletion_of(item.get("all") is True, item.get("up_to"), item.get("reason"))
-                 for item in parse(reply)["deletions"])
-        return dict(zip(owners, found, strict=True))
-
-    answers = dict.fromkeys(values_of(ids), Deletion(None, "NO_ID"))
     question = {
         "tenant": client._tenant, "permission": permission, "delete_expired": delete_expired}
-    for owners in graph.requests(list(answers), float_limit_of(ids)):
-        message = to_json(question | {"owners": list(owners.values())})
-        answers |= await client._call("/v1/checks:deletion", message, read, timeout)
+
+    async def ask(field: str, items: list[Any], read: Callable[[Any], Iterable[_T]]) -> list[_T]:
+        def read_all(reply: bytes, _: float) -> list[_T]:
+            return [answer for _, answer in zip(items, read(parse(reply)), strict=True)]
+
+        message = to_json(question | {field: items})
+        try:
+            return await client._call("/v1/checks:deletion", message, read_all, timeout)
+        except ConsentdError as error:
+            if error.reason != "UNKNOWN_PATH":
+                raise
+            raise ConsentdError(
+                "the server has no /v1/checks:deletion: upgrade the sidecar and the replicas to "
+                "0.13.0 or later, or correct the URL", error.reason) from error
+
+    id_limit, login_limit = float_limit_of(ids), float_limit_of(logins)
+    subjects = {value: _text_of(value, id_limit) for value in values_of(ids)}
+    pairs = [(_text_of(customer, login_limit), _text_of(alias, login_limit))
+             for customer, alias in logins]
+
+    # Only the server knows which spellings it takes for one id, and which ids name nobody.
+    graph = _AliasGraph()
+    texts = iter(dict.fromkeys(chain(subjects.values(), chain.from_iterable(pairs))))
+    while chunk := list(islice(texts, _MAX_IDS)):
+        graph.add_ids(chunk, await ask("ids_to_match", chunk, lambda reply: reply["match_keys"]))
+    graph.add_logins(pairs)
+
+    answers = dict.fromkeys(subjects, Deletion(None, "NO_ID"))
+    for owners in graph.requests(subjects):
+        answers.update(zip(owners, await ask("owners", list(owners.values()), _deletions_in)))
     return answers
 
 
 class _AliasGraph:
-    """The aliases of each customer, and the customers of each alias. The keys come from _key_of."""
+    """The aliases of each customer, and the customers of each alias, by their match keys."""
 
-    def __init__(self, logins: Iterable[tuple[object, object]]) -> None:
+    def __init__(self) -> None:
         self.aliases = defaultdict[str, list[str]](list)
         self.customers = defaultdict[str, list[str]](list)
+        self.keys = dict[str, str]()
+        # Most ids are their own keys, and need no list.
+        self.other_spellings = defaultdict[str, list[str]](list)
 
-        limit = float_limit_of(logins)
-        pairs = ((_text_of(customer, limit), _text_of(alias, limit)) for customer, alias in logins)
-        for customer, alias in dict.fromkeys(pairs):
+    def add_ids(self, texts: list[str], keys: list[str]) -> None:
+        for text, key in zip(texts, keys):
+            self.keys[text] = text if text == key else key  # saves the memory of an equal string
+            if text != key:
+                self.other_spellings[key].append(text)
+
+    def add_logins(self, pairs: list[tuple[str, str]]) -> None:
+        for customer, alias in dict.fromkeys((self.keys[a], self.keys[b]) for a, b in pairs):
             if customer and alias:
-                self.aliases[_key_of(customer)].append(alias)
-                self.customers[_key_of(alias)].append(customer)
+                self.aliases[customer].append(alias)
+                self.customers[alias].append(customer)
 
-    def requests(self, ids: list[object], float_limit: int) -> Iterator[dict[object, _Owner]]:
-        """Yields the owners of each request, by id. It skips missing ids."""
+    def requests(self, subjects: dict[object, str]) -> Iterator[dict[object, _Owner]]:
+        """Yields the owners of each request, by id. It skips the ids that name nobody."""
         owners, room = dict[object, _Owner](), _MAX_IDS
-        for value in ids:
-            if not (subject := _text_of(value, float_limit)):
+        for value, subject in subjects.items():
+            if not (key := self.keys[subject]):
                 continue
 
-            owner = self._owner_of(subject)
+            owner = self._owner_of(subject, key)
             size = 1 + len(owner.get("also_known_as", ()))
             if size > room:
                 yield owners
@@ -116,15 +139,14 @@ class _AliasGraph:
         if owners:
             yield owners
 
-    def _owner_of(self, subject: str) -> _Owner:
-        """Returns an id with the person's other ids. An empty owner gets no answer."""
-        key = _key_of(subject)
+    def _owner_of(self, subject: str, key: str) -> _Owner:
+        """Returns an id with every spelling of the person's ids. An empty owner gets no answer."""
         customers = self.customers.get(key, ())
         if len(customers) > _MAX_ALIASES:
             return {}
 
-        person = {subject, *customers}
-        for customer in (key, *map(_key_of, customers)):
+        person = {key, *customers}
+        for customer in (key, *customers):
             aliases = self.aliases.get(customer, ())
             if len(aliases) > _MAX_ALIASES:
                 return {}
@@ -132,7 +154,14 @@ class _AliasGraph:
             if len(person) > 1 + _MAX_ALIASES:
                 return {}
 
+        for other in self.other_spellings.keys() & person:
+            if other not in self.keys:  # the input doesn't have this spelling
+                person.remove(other)
+            person.update(self.other_spellings[other])
+
         person.remove(subject)
+        if len(person) > _MAX_ALIASES:
+            return {}
         return {"subject": subject, "also_known_as": list(person)}
 
 
@@ -143,14 +172,9 @@ def _text_of(value: object, float_limit: int) -> str:
     return usable_id(value, float_limit) or ("" if is_nobody(value) else _UNREADABLE)
 
 
-def _key_of(text: str) -> str:
-    """Returns one key for the spellings that tables mix: padding, 16.0 for 16, and an address in
-    uppercase.
-    """
-    text = text.strip()
-    if "@" in text:
-        return text.lower()
-    return text[:-2] if text.endswith(".0") and text[:-2].isdigit() else text
+def _deletions_in(reply: Any) -> Iterator[Deletion]:
+    for item in reply["deletions"]:
+        yield _deletion_of(item.get("all") is True, item.get("up_to"), item.get("reason"))
 
 
 @lru_cache(maxsize=256)  # most ids share one of a few answers

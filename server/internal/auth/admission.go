@@ -222,7 +222,7 @@ func requestsIn(message any) (requests int, areChecks bool) {
 	case *consentv1.CompareRequest:
 		return len(message.GetDecisions()), true
 	case *consentv1.CheckDeletionRequest:
-		return len(message.GetOwners()), true
+		return len(message.GetOwners()) + len(message.GetIdsToMatch()), true
 	case *wire.Chunk:
 		subjects := message.Other.GetSubjects()
 		return len(message.Lengths) + len(subjects.GetIds()) + len(subjects.GetLengths()), true
