@@ -82,7 +82,7 @@ func (s *subjectReader) appendEnclosed(ids []string, cell string) ([]string, err
 	}
 
 	for _, piece := range idlist.Pieces(cell) {
-		if isRead[piece] || NamesNobody(piece) {
+		if isRead[piece] || namesNobody(piece) {
 			continue
 		}
 
@@ -102,7 +102,7 @@ func (s *subjectReader) appendEnclosed(ids []string, cell string) ([]string, err
 // readAliasList reads a trimmed cell both as one alias and as a list of aliases.
 func (s *subjectReader) readAliasList(cell string) ([]string, error) {
 	parts, isWellFormed := idlist.Split(cell)
-	parts = slices.DeleteFunc(parts, NamesNobody)
+	parts = slices.DeleteFunc(parts, namesNobody)
 
 	ids, err := s.readAlias([]string{cell})
 	err = cmp.Or(err, checkAliases(ids...))
@@ -150,8 +150,8 @@ func (s *subjectReader) readAliasPart(part string) ([]string, error) {
 	return ids, checkAliases(ids...)
 }
 
-// NamesNobody reports whether a cell or list item stands for no id, such as NULL or undefined.
-func NamesNobody(part string) bool {
+// namesNobody reports whether a cell or list item stands for no id, such as NULL or undefined.
+func namesNobody(part string) bool {
 	part = strings.TrimSpace(part)
 	switch {
 	case idlist.MayBeList(part), strings.Contains(part, "@"):

@@ -130,29 +130,43 @@ func (r *Reader) aliasCells(row *Row) iter.Seq2[*subjectReader, string] {
 	}
 }
 
-// ErrAliasList is returned by Reader.ExactAliases for a cell that may list several aliases.
-var ErrAliasList = errors.New("an alias cell may be a list: repeat the row for each alias")
+var errAliasList = errors.New("an alias cell may be a list: repeat the row for each alias. If " +
+	"the cell is one id, use the Go or Python client instead of this command")
 
-// ExactAliases returns the aliases of the row that Next returned last, without missing ids and
-// placeholders. It needs Options.LiteralAliases. It never splits a cell, because a part may be a
-// stranger's id. After an error other than ErrAliasList, it still returns the readable aliases.
-func (r *Reader) ExactAliases(row *Row) (aliases []string, problem error) {
-	for s, cell := range r.aliasCells(row) {
-		text := strings.TrimSpace(cell)
-		if NamesNobody(text) {
-			continue
-		}
-		if idlist.MayBeList(text) && !isUUID(strings.Trim(text, "{}")) {
-			return nil, ErrAliasList
-		}
-
-		found, err := s.readAlias([]string{cell})
-		aliases, problem = append(aliases, found...), cmp.Or(problem, err)
+// LiteralIDs returns the id cell and the alias cells of the row that Next returned last, as they
+// are written. It adds only the E.164 form of a number in a phone column, and needs
+// Options.LiteralAliases. The error means that the cells may hide further aliases. The parts of a
+// possible list are then among the aliases, although they may be the ids of strangers.
+func (r *Reader) LiteralIDs(row *Row) (subject string, aliases []string, problem error) {
+	f := r.files[r.current]
+	if s := mainSubjectReader(f.layout); s != nil && row.Fields != nil {
+		subject = row.Fields[f.positions[s.column]]
 	}
 
-	exact := Row{Subject: row.Subject, AlsoKnownAs: aliases}
-	exact.addUnescapedIDs()
-	return exact.AlsoKnownAs, problem
+	for s, cell := range r.aliasCells(row) {
+		aliases = append(aliases, cell)
+
+		if parts := possibleParts(strings.TrimSpace(cell)); len(parts) > 0 {
+			aliases, problem = append(aliases, parts...), errAliasList
+		} else if s.isPhone && !namesNobody(cell) {
+			numbers, err := s.readAlias([]string{cell})
+			aliases, problem = append(aliases, numbers...), cmp.Or(problem, err)
+		}
+	}
+	return subject, aliases, problem
+}
+
+// possibleParts returns the ids that a trimmed cell may list.
+func possibleParts(cell string) []string {
+	if !idlist.MayBeList(cell) || isUUID(strings.Trim(cell, "{}")) {
+		return nil
+	}
+
+	parts, _ := idlist.Split(cell)
+	if !strings.ContainsAny(cell, ",;") && isDamagedValue(cell, parts) {
+		return nil // a placeholder such as [object Object]
+	}
+	return slices.DeleteFunc(append(parts, idlist.Pieces(cell)...), namesNobody)
 }
 
 // GuessedAliases returns the aliases of the row that Next returned last that are only a guess at

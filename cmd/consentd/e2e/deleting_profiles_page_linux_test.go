@@ -20,7 +20,7 @@ func warehouseTables(t *testing.T, site *recommenderSite) (statements, optedOut 
 		if value == "NULL" {
 			return value
 		}
-		return "'" + value + "'"
+		return "'" + strings.ReplaceAll(value, "'", "''") + "'"
 	}
 
 	statements = `CREATE TABLE profiles (customer_id TEXT, created_at BIGINT, label TEXT);
@@ -31,8 +31,8 @@ func warehouseTables(t *testing.T, site *recommenderSite) (statements, optedOut 
 
 		for row := range strings.FieldsSeq(person.deleted + " " + person.kept) {
 			id, days, _ := strings.Cut(row, ":")
-			statements += fmt.Sprintf("INSERT INTO profiles VALUES (%s, %d - %s * 86400, '%s');\n",
-				literal(id), site.now.Unix(), days, row)
+			statements += fmt.Sprintf("INSERT INTO profiles VALUES (%s, %d - %s * 86400, %s);\n",
+				literal(id), site.now.Unix(), days, literal(row))
 		}
 		for login := range strings.FieldsSeq(person.logins) {
 			customer, cookie, _ := strings.Cut(login, ":")

@@ -111,9 +111,23 @@ var sweptPeople = []struct {
 		logins: "ola@example.com:c15 18.0:c15",
 		kept:   "Ola@Example.com:20 18:20",
 	}, {
-		name:    "an id that looks like a formula",
-		events:  []string{"withdraw =1+1 10"},
-		deleted: "=1+1:20",
+		name: "spellings that only the server knows",
+		events: []string{
+			"withdraw 83 10", "withdraw pia@bücher.example 10", "withdraw p2 10", "restrict c16 9",
+		},
+		logins: "83:c16 pia@bücher.example:c16 \ufeffp2:c16",
+		kept:   "83.00:20 pia@xn--bcher-kva.example:20 p2:20",
+	}, {
+		name:    "markers for a missing id connect nobody",
+		events:  []string{"refuse c17 10"},
+		logins:  "NA:c17 NA:c18 unknown:c17 unknown:c18",
+		deleted: "c17:20",
+		kept:    "c18:20 undefined:20",
+	}, {
+		name:    "ids that look like a formula or have a quote",
+		events:  []string{"withdraw =1+1 10", `withdraw q"1 10`},
+		deleted: `=1+1:20 q"1:20`,
+		kept:    "'=1+1:20",
 	},
 }
 
@@ -257,8 +271,14 @@ func TestDeletingProfilesPageLimits(t *testing.T) {
 		t.Errorf("output of the first run = %q, want %q", got, want)
 	}
 	got = site.python(t, "import os\nos.environ['MAX_DELETIONS'] = '60'\n"+recipe)
-	if want := "deleted: 60 " + reasons + "\n"; got != want {
-		t.Errorf("output with MAX_DELETIONS = %q, want %q", got, want)
+	want := "no answer for 1002 rows, such as the rowids [61, 62, 63]"
+	if !strings.Contains(got, "deleted: 60 "+reasons) || !strings.Contains(got, want) {
+		t.Errorf("output with MAX_DELETIONS = %q, want 60 deletions and %q", got, want)
+	}
+
+	got = site.python(t, strings.Replace(recipe, site.api, site.api+"/old", 1))
+	if want := "upgrade the sidecar and the replicas"; !strings.Contains(got, want) {
+		t.Errorf("output for a server without the call = %q, want %q", got, want)
 	}
 }
 

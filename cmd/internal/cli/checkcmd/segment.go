@@ -92,6 +92,9 @@ func (f *segmentFlags) validate(c *cli.Context) error {
 	if err := f.validateFormat(); err != nil {
 		return err
 	}
+	if err := cli.ValidateTextOutput(f.out); err != nil {
+		return err
+	}
 	if f.keepColumns && f.out == "" && c.Format != cli.FormatTable {
 		return cli.UsageErrorf("-o %s prints only the summary, so --keep-columns requires an "+
 			"output file: add --out FILE, or omit -o", c.Format)
@@ -205,8 +208,9 @@ person's ids applies. A cell may list several aliases, as in "a,b", {a,b} or a J
 With --deletions, the output is CSV with the columns subject, delete_up_to and reason. It has the
 ids and aliases that have data to delete: whatever is from that time or earlier. The year 9999 means
 all of it. Restricted people are omitted, and so is data that a contract or a law requires. Each
-alias cell must hold one id, so repeat the row for each alias. If a person has an unreadable id or
-over 1,000 aliases, the command writes the other answers, and then exits with 1.
+cell is taken as one id, so repeat the row for each alias. If a person has an unreadable id, an
+alias cell that may be a list, or over 1,000 aliases, the command writes the other answers, and then
+exits with 1.
 
 With --opt-out-times, the output is CSV with the columns subject and opted_out_at. It has the ids
 that have ever opted out or been erased, with the latest such time in UTC. A later consent doesn't

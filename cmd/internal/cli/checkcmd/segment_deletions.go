@@ -1,6 +1,7 @@
 package checkcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/api/checkcore"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/lists"
@@ -17,8 +19,7 @@ import (
 const (
 	// endOfTime stands for all data, so that one comparison in SQL covers both kinds of deletion.
 	endOfTime = "9999-12-31T00:00:00.000Z"
-	// unreadable is invalid UTF-8. An id that begins with it gets no answer, and neither do the ids
-	// that it is connected to.
+	// unreadable is invalid UTF-8. The ids that it is connected to get no answer.
 	unreadable = "\xff"
 )
 
@@ -69,7 +70,8 @@ func (l *deletionLookup) write(ctx context.Context, server *client.Client, expir
 	return nil
 }
 
-// customers yields the id and the aliases of each row.
+// customers yields the id and the aliases of each row. It takes the cells literally, because
+// another reading may be a stranger's id.
 func (l *deletionLookup) customers(yield func(string, []string) bool) {
 	for {
 		row, err := l.list.Next()
@@ -77,49 +79,57 @@ func (l *deletionLookup) customers(yield func(string, []string) bool) {
 			l.readErr = err
 			return
 		}
-
-		subject, aliases, err := l.idsOf(&row)
-		if err != nil {
+		if row.Fields == nil && row.Err != nil {
 			l.readErr = fmt.Errorf("%s:%d may hide a restriction, so nothing was written: %w",
-				cli.OneLine(row.File), row.Line, err)
+				cli.OneLine(row.File), row.Line, row.Err)
 			return
 		}
-		for _, spelling := range spellingsOf(subject) {
-			if !yield(spelling, aliases) {
+
+		subject, aliases, problem := l.list.LiteralIDs(&row)
+		l.countIDs(&row, subject, aliases, problem)
+		if problem != nil {
+			// Neither the row's person nor any of the possible aliases gets an answer.
+			if !yield(subject, []string{unreadable}) {
 				return
 			}
+			subject = unreadable
+		}
+		if !yield(subject, aliases) || !yieldRestored(yield, subject) ||
+			!yieldRestored(yield, aliases...) {
+			return
 		}
 	}
 }
 
-// idsOf returns a row's ids, and reports the unreadable ones. The subject is empty if it is
-// missing. It returns an error if the row's problem may concern the person of any other row.
-func (l *deletionLookup) idsOf(row *lists.Row) (subject string, aliases []string, _ error) {
-	if row.Fields == nil && row.Err != nil {
-		return "", nil, row.Err
+// yieldRestored yields the unpadded spelling of each padded id, so that it gets its own line.
+func yieldRestored(yield func(string, []string) bool, ids ...string) bool {
+	for _, id := range ids {
+		if restored, isChanged := subjectid.Restore(id); isChanged && !yield(restored, nil) {
+			return false
+		}
+	}
+	return true
+}
+
+// countIDs samples a row's id, and reports the row if it has a problem or an invalid id.
+func (l *deletionLookup) countIDs(row *lists.Row, subject string, aliases []string, problem error) {
+	invalid := func(id string) error {
+		if err := refusedID(id); err != nil && !checkcore.IsNobody(id) {
+			return err
+		}
+		return nil
 	}
 
-	aliases, problem := l.list.ExactAliases(row)
-	if errors.Is(problem, lists.ErrAliasList) {
-		return "", nil, problem
-	}
-	if problem != nil {
-		aliases = append(aliases, unreadable)
-	}
-
-	switch {
-	case lists.NamesNobody(row.Subject):
-	case row.InvalidSubject:
-		subject, problem = unreadable+row.Subject, row.Err
-	default:
-		subject = row.Subject
-		l.guard.IDs.Add(subject)
+	problem = cmp.Or(problem, invalid(subject))
+	for _, id := range aliases {
+		problem = cmp.Or(problem, invalid(id))
 	}
 
 	if problem != nil {
 		l.unusable.add(row.File, row.Line, problem)
+	} else if !row.InvalidSubject {
+		l.guard.IDs.Add(subject)
 	}
-	return subject, aliases, nil
 }
 
 // add counts an answer, and writes it if there is data to delete.
@@ -173,8 +183,12 @@ func (l *deletionLookup) finish(c *cli.Context) error {
 func (l *deletionLookup) positionOf(id string) string {
 	for err := l.list.Reset(); err == nil; {
 		var row lists.Row
-		row, err = l.list.Next()
-		if err == nil && (row.Subject == id || slices.Contains(row.AlsoKnownAs, id)) {
+		if row, err = l.list.Next(); err != nil {
+			break
+		}
+
+		subject, aliases, _ := l.list.LiteralIDs(&row) // the problem was reported
+		if subject == id || slices.Contains(aliases, id) {
 			return fmt.Sprintf(" (see %s:%d)", cli.OneLine(row.File), row.Line)
 		}
 	}

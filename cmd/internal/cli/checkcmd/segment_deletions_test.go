@@ -2,6 +2,7 @@ package checkcmd
 
 import (
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -29,6 +30,7 @@ func startWithDeletions(t *testing.T) (addr string) {
 	const proof = " --method web_form --source shop --proof forms/1"
 	for _, event := range []string{
 		"object u1 reco", "object 16 reco", "object anna@x.org reco", "object =1+1 reco",
+		"object '=x reco", "object 12.345 reco", "restrict ?", "restrict bo@bücher.example",
 		"restrict held", "set client contract_active=true",
 		"link partner partner@x.org", "set partner contract_active=true", "object partner reco",
 		"grant old stats --at 2025-01-01T00:00:00Z" + proof,
@@ -75,7 +77,29 @@ func TestDeletions(t *testing.T) {
 		"other spellings": {
 			flags: aliases, rows: "Anna@x.org,\nanna@x.org,held\n16,\n16.0,held\n",
 		},
+		"international address": {
+			flags: aliases, rows: "Bo@xn--bcher-kva.example,u1\n",
+		},
 		"part of an alias": {flags: aliases, rows: "u2,MacBook Pro (16)\n"},
+		"literal cells": {
+			flags: aliases, rows: "u2,12.345\n12345,\n'=x,\n=x,\nu3,'=1+1\n",
+			want: "u2" + objected + "12.345" + objected + "''=x" + objected,
+		},
+		"restricted marker": {flags: aliases, rows: "u1,?\n?,16\n"},
+		"markers": {
+			flags: aliases,
+			rows: "unknown,u1\nunknown,c1\n(not set),u1\n(not set),c2\nNA,u1\nNA,c3\n-,u1\n-,c4\n" +
+				"u1,[object Object]\nu1,[]\n",
+			want: "u1" + objected,
+		},
+		"address with a name": {
+			flags: aliases, rows: "16,\nAnna <anna@x.org>,held\nanna@x.org,\n",
+			want: "16" + objected, unanswered: "3 ids got no answer (see in.csv:3)",
+		},
+		"list": {
+			flags: aliases, rows: "held,\"c1,16\"\n16,\nanna@x.org,s=1;t=2\nu1,\n",
+			want: "u1" + objected, unanswered: "got no answer (see in.csv:2)",
+		},
 		"missing ids": {
 			flags: aliases,
 			rows: "u1,undefined\nu2,undefined\nu2,NA\nNULL,u1\nNULL,c1\n" +
@@ -88,14 +112,15 @@ func TestDeletions(t *testing.T) {
 		},
 		"unreadable alias": {
 			flags: aliases, rows: "16,\nu1,c1\nu1,1.23457E+17\n", want: "16" + objected,
-			unanswered: "2 ids got no answer",
+			unanswered: "3 ids got no answer",
 		},
 		"unreadable customer": {
 			flags: aliases, rows: "1.23457E+17,u1\n16,\n", want: "16" + objected,
 			unanswered: "2 ids got no answer",
 		},
 		"most aliases": {
-			flags: aliases, rows: strings.Repeat(numberedRows("guest,c%d\n", 1000), 2),
+			flags: aliases, rows: strings.Repeat(numberedRows("guest,c%d\n", 1000), 2) +
+				"guest,undefined\n",
 		},
 		"too many aliases": {
 			flags: aliases, rows: "16,\nguest,u1\n" + numberedRows("guest,c%d\n", 1000),
@@ -120,6 +145,37 @@ func TestDeletions(t *testing.T) {
 	}
 }
 
+// TestDeletionsKeepCase uses addresses that differ only in case, and belong to different people.
+func TestDeletionsKeepCase(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+	clitest.Must(t, addr, "policy", "apply",
+		clitest.WriteFile(t, "policy.yaml", "keep_case: true\n"+deletionPolicy))
+	for _, event := range []string{"object c1 reco", "object c4 reco", "restrict bo@x.org"} {
+		clitest.Must(t, addr, strings.Fields("record "+event)...)
+	}
+
+	in := clitest.WriteFile(t, "in.csv",
+		"id,a\nAnna@x.org,c1\nanna@x.org,c2\nBo@x.org,c3\nbo@x.org,c4\n")
+	got := clitest.Ask(t, addr,
+		"segment", "reco", "--deletions", "--column", "id", "--also-column", "a", "--in", in)
+	if want := deletionsHeader + "Anna@x.org" + objected + "c1" + objected; got.Stdout != want {
+		t.Errorf("segment = %+v, want the output %q", got, want)
+	}
+}
+
+func TestSegmentRejectsBinaryFileNames(t *testing.T) {
+	t.Parallel()
+	in := clitest.WriteFile(t, "in.csv", "id\nu1\n")
+	for _, name := range []string{"o.xlsx", "o.ODS", "o.parquet"} {
+		out := filepath.Join(t.TempDir(), name)
+		got := clitest.Call{Args: []string{"segment", "reco", "--in", in, "--out", out}}.Run(t)
+		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "ends in .csv") {
+			t.Errorf("segment --out %s = %+v, want a usage error", name, got)
+		}
+	}
+}
+
 func TestFailedDeletionsKeepTheOutput(t *testing.T) {
 	t.Parallel()
 	addr := startWithDeletions(t)
@@ -136,7 +192,6 @@ func TestFailedDeletionsKeepTheOutput(t *testing.T) {
 		{"rceo", table, "UNKNOWN_PERMISSION", cli.ExitFailed},
 		{"rceo", "id,a\n", "UNKNOWN_PERMISSION", cli.ExitFailed},
 		{"reco", "", "check that the export succeeded", cli.ExitFailed},
-		{"reco", table + `u1,"c1,held"` + "\n", "in.csv:3 may hide a restriction", cli.ExitFailed},
 		{"reco", table + "u1,c1,held\n", "in.csv:3 may hide a restriction", cli.ExitFailed},
 	} {
 		in, out := clitest.WriteFile(t, "in.csv", tt.in), clitest.WriteFile(t, "out.csv", "earlier")
