@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime
 from functools import lru_cache
 from itertools import chain, islice
+from operator import itemgetter
 from typing import Any, NamedTuple, TypeVar
 
 from ._client import Client, check_seconds, to_json
@@ -90,7 +91,7 @@ async def deletions(
     graph = _AliasGraph()
     texts = iter(dict.fromkeys(chain(subjects.values(), chain.from_iterable(pairs))))
     while chunk := list(islice(texts, _MAX_IDS)):
-        graph.add_ids(chunk, await ask("ids_to_match", chunk, lambda reply: reply["match_keys"]))
+        graph.add_ids(chunk, await ask("ids_to_match", chunk, itemgetter("match_keys")))
     graph.add_logins(pairs)
 
     answers = dict.fromkeys(subjects, Deletion(None, "NO_ID"))

@@ -1,6 +1,7 @@
 package checkcmd
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 	"strings"
@@ -31,7 +32,7 @@ func startWithDeletions(t *testing.T) (addr string) {
 	for _, event := range []string{
 		"object u1 reco", "object 16 reco", "object anna@x.org reco", "object =1+1 reco",
 		"object '=x reco", "object 12.345 reco", "restrict ?", "restrict bo@bücher.example",
-		"restrict held", "set client contract_active=true",
+		"restrict +491713920001", "restrict held", "set client contract_active=true",
 		"link partner partner@x.org", "set partner contract_active=true", "object partner reco",
 		"grant old stats --at 2025-01-01T00:00:00Z" + proof,
 		"withdraw again stats --at 2025-03-03T08:30:00.25Z", "grant again stats" + proof,
@@ -47,8 +48,8 @@ func TestDeletions(t *testing.T) {
 
 	const aliases = "reco --also-column a"
 	for name, tt := range map[string]struct {
-		flags, rows, want string
-		unanswered        string // the start of the error
+		flags, header, rows, want string
+		unanswered                string // the start of the error
 	}{
 		"repeated id": {flags: "reco", rows: "u1,\nu2,\nu1,\n", want: "u1" + objected},
 		"no rows":     {flags: "reco"},
@@ -84,6 +85,10 @@ func TestDeletions(t *testing.T) {
 		"literal cells": {
 			flags: aliases, rows: "u2,12.345\n12345,\n'=x,\n=x,\nu3,'=1+1\n",
 			want: "u2" + objected + "12.345" + objected + "''=x" + objected,
+		},
+		"phone number": {
+			flags: "reco --also-column phone --country DE", header: "id,phone",
+			rows: "u1,0171 3920001\n16,NA\n", want: "16" + objected,
 		},
 		"restricted marker": {flags: aliases, rows: "u1,?\n?,16\n"},
 		"markers": {
@@ -127,7 +132,7 @@ func TestDeletions(t *testing.T) {
 			want: "16" + objected, unanswered: "1002 ids got no answer (see in.csv:3)",
 		},
 	} {
-		in := clitest.WriteFile(t, "in.csv", "id,a\n"+tt.rows)
+		in := clitest.WriteFile(t, "in.csv", cmp.Or(tt.header, "id,a")+"\n"+tt.rows)
 		out := clitest.WriteFile(t, "out.csv", "earlier")
 		args := strings.Fields("segment --deletions --column id " + tt.flags)
 		got := clitest.Call{Args: append(args, "--in", in, "--out", out), Env: env}.Run(t)
@@ -161,6 +166,31 @@ func TestDeletionsKeepCase(t *testing.T) {
 		"segment", "reco", "--deletions", "--column", "id", "--also-column", "a", "--in", in)
 	if want := deletionsHeader + "Anna@x.org" + objected + "c1" + objected; got.Stdout != want {
 		t.Errorf("segment = %+v, want the output %q", got, want)
+	}
+}
+
+// TestDeletionsAfterRetractedErasure checks that a wrong erasure doesn't cost the data of the
+// contract that it has removed.
+func TestDeletionsAfterRetractedErasure(t *testing.T) {
+	t.Parallel()
+	addr := startWithDeletions(t)
+	in := clitest.WriteFile(t, "in.csv", "id\nclient\n")
+	deletions := func() string {
+		return clitest.Ask(t, addr, "segment", "reco", "--deletions", "--in", in).Stdout
+	}
+
+	clitest.Must(t, addr, "record", "erase", "client")
+	history := clitest.Ask(t, addr, "subject", "history", "--ids", in, "--column", "id")
+	clitest.Must(t, addr, "record", "retract", "--reason", "bug", "--yes",
+		"--events", clitest.WriteFile(t, "wrong.ndjson", history.Stdout))
+	clitest.Must(t, addr, "record", "object", "client", "reco")
+	if got := deletions(); got != deletionsHeader {
+		t.Errorf("deletions after the retraction = %q, want none", got)
+	}
+
+	clitest.Must(t, addr, "record", "set", "client", "contract_active=false")
+	if got, want := deletions(), deletionsHeader+"client"+objected; got != want {
+		t.Errorf("deletions after the end of the contract = %q, want %q", got, want)
 	}
 }
 
