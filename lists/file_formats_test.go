@@ -11,8 +11,6 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf16"
-
-	"github.com/consentd/consentd/internal/lib/textfile"
 )
 
 func inUTF16(text string, order binary.AppendByteOrder) string {
@@ -153,7 +151,6 @@ func TestOtherEncodingIsRefusedFirst(t *testing.T) {
 		o.Stdin = strings.NewReader(tt.stdin)
 		err := openError(t, o, tt.path)
 		hasText(t, name, err, "line 20003 isn't UTF-8")
-		equal(t, name, textfile.ProblemOf(err), textfile.WrongEncoding)
 
 		o.Encoding, o.Stdin = "windows-1250", strings.NewReader(tt.stdin)
 		ids := subjects(t, openList(t, o, tt.path))
@@ -170,7 +167,7 @@ func TestUnsupportedFiles(t *testing.T) {
 		{"a PDF", "%PDF-1.7\n", "export the list as CSV"},
 		{"a photo", "\xff\xd8\xff\xe0\x00\x10JFIF", "use a CSV or .xlsx file"},
 		{"gzip", "\x1f\x8b\x08\x00", "truncated or corrupt"},
-		{"UTF-16", "i\x00d\x00\n\x00a\x00@\x00b\x00\n\x00", "line 1 isn't UTF-8"},
+		{"UTF-16", "i\x00d\x00\n\x00a\x00@\x00b\x00\n\x00", "--encoding utf-16le"},
 		{"Cyrillic", "email,name\na@x.org,\xcd\xe0\xf1\xe0 \xc4\xee\xef\xf3\xf1\xea\xe0\n",
 			"save the file as UTF-8"},
 		{"a binary file", "\n\x00\x01\x02,\x03", "not a text file"},

@@ -12,11 +12,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"unicode/utf8"
 
 	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/htmlindex"
 	"golang.org/x/text/encoding/ianaindex"
 	"golang.org/x/text/encoding/unicode"
@@ -67,63 +67,106 @@ func lookup(name string) encoding.Encoding {
 type EncodingError struct {
 	Line     int
 	Encoding string
+	HasBOM   bool // the byte order mark gives the encoding, so naming another one has no effect
+
+	hasNUL bool // the first line has a NUL, as in UTF-16
 }
 
 // Error returns the line and the remedies of a command that reads tables.
 func (e *EncodingError) Error() string {
-	problem := "isn't UTF-8"
-	remedy := "name its encoding, such as --encoding windows-1252"
-	switch e.Encoding {
-	case UTF8:
-	case UTF16:
-		problem = "has no byte order mark"
-		remedy = "name the byte order with --encoding utf-16le or utf-16be"
-	default:
-		problem, remedy = "isn't "+e.Encoding, "correct --encoding"
+	const save = `save the file as UTF-8 ("CSV UTF-8" in Excel)`
+	name := e.Encoding
+	if name == UTF8 || name == UTF16 {
+		name = strings.ToUpper(name)
 	}
-	return fmt.Sprintf(`line %d %s: save the file as UTF-8 ("CSV UTF-8" in Excel), or %s. %s`,
-		e.Line, problem, remedy, nothingUsed)
+
+	var rest string
+	switch {
+	case e.HasBOM:
+		rest = ", although the file's byte order mark says so: correct that line, or " + save
+	case e.hasNUL, e.Encoding == UTF16:
+		rest = ", or lacks a byte order mark: " + save + ", or name the byte order of UTF-16 " +
+			"with --encoding utf-16le or utf-16be"
+	case e.Encoding == UTF8:
+		rest = ": " + save + ", or name its encoding, such as --encoding windows-1252"
+	case codePageOf(e.Encoding) != nil:
+		rest = ", or is valid UTF-8 too: " + save + ", or correct or omit --encoding. All lines " +
+			"need the same encoding"
+	default:
+		rest = ": " + save + ", or correct --encoding"
+	}
+	return fmt.Sprintf("line %d isn't %s%s. Nothing was recorded or written, not even the "+
+		"opt-outs, because their ids may be misread", e.Line, name, rest)
 }
 
-const nothingUsed = "Nothing was recorded or written, not even the opt-outs, because their ids " +
-	"may be misread"
-
-// errIsUTF8 is returned if a code page is named for UTF-8 text. That happens if only one of several
-// files needs the code page.
-var errIsUTF8 = WrongEncoding.Wrap(errors.New("the file is UTF-8, but --encoding names another " +
-	"encoding: pass the file without that flag, or save all files as UTF-8. " + nothingUsed))
+// invalidByte occurs in no UTF-8 text.
+const invalidByte = 0xff
 
 // DecodeStream returns a text as UTF-8, without its byte order mark. The mark overrides the named
-// encoding. Bytes that the encoding lacks yield invalid UTF-8, so that the caller can reject one
-// line and continue.
+// encoding. A line that isn't in the encoding yields invalid UTF-8, so that the caller can reject
+// it and continue.
 func DecodeStream(in io.Reader, name string) io.Reader {
 	fallback := transform.Transformer(transform.Nop)
-	if named := lookup(name); named != unicode.UTF8 {
-		fallback = &strictDecoder{Transformer: named.NewDecoder()}
+	if page := codePageOf(name); page != nil {
+		fallback = &codePageDecoder{page: page}
+	} else if named := lookup(name); named != unicode.UTF8 {
+		fallback = named.NewDecoder()
 	}
-	return transform.NewReader(bufio.NewReaderSize(in, SampleBytes), unicode.BOMOverride(fallback))
+
+	decoder := strictDecoder{unicode.BOMOverride(fallback)}
+	return transform.NewReader(bufio.NewReaderSize(in, SampleBytes), decoder)
 }
 
-// Decode is like DecodeStream, but the reader fails with an *EncodingError at the first bytes that
-// the encoding lacks.
-func Decode(in io.Reader, name string) io.Reader {
-	text := transform.NewReader(DecodeStream(in, name), encoding.UTF8Validator)
-	return &lineCounter{text: text, encoding: cmp.Or(name, UTF8)}
+// Decode is like DecodeStream, but the reader fails with an *EncodingError at the first line that
+// isn't in the encoding.
+func Decode(in io.Reader, name string) io.Reader { return newCheckedText(in, name) }
+
+// checkedText is a decoded text that locates its first decoding error.
+type checkedText struct {
+	file   *bufio.Reader
+	text   io.Reader
+	found  EncodingError // what is known so far
+	lf, cr int           // a file may end its lines with either or both
+
+	isStarted bool
 }
 
-// lineCounter adds the line number to a decoding error.
-type lineCounter struct {
-	text     io.Reader
-	encoding string
-	lf, cr   int // a file may end its lines with either or both
+func newCheckedText(in io.Reader, name string) *checkedText {
+	file := bufio.NewReaderSize(in, SampleBytes)
+	return &checkedText{
+		file:  file,
+		text:  transform.NewReader(DecodeStream(file, name), encoding.UTF8Validator),
+		found: EncodingError{Encoding: cmp.Or(name, UTF8)},
+	}
 }
 
-func (c *lineCounter) Read(p []byte) (int, error) {
+// noteBOM records the encoding that the file's byte order mark identifies, if it has one.
+func (c *checkedText) noteBOM() error {
+	start, err := c.file.Peek(len(BOM))
+	switch {
+	case err != nil && !errors.Is(err, io.EOF):
+		return err
+	case string(start) == BOM:
+		c.found = EncodingError{Encoding: UTF8, HasBOM: true}
+	case bytes.HasPrefix(start, []byte("\xff\xfe")), bytes.HasPrefix(start, []byte("\xfe\xff")):
+		c.found = EncodingError{Encoding: UTF16, HasBOM: true}
+	}
+	return nil
+}
+
+func (c *checkedText) Read(p []byte) (int, error) {
+	if !c.isStarted {
+		c.isStarted = true
+		if err := c.noteBOM(); err != nil {
+			return 0, err
+		}
+	}
 	n, err := c.text.Read(p)
 
 	// UTF-16 without a byte order mark may be valid UTF-8, with a NUL beside each letter.
 	if c.lf+c.cr == 0 {
 		if at := bytes.IndexAny(p[:n], "\x00\r\n"); at >= 0 && p[at] == 0 {
+			c.found.hasNUL = true
 			n, err = 0, encoding.ErrInvalidUTF8
 		}
 	}
@@ -131,50 +174,91 @@ func (c *lineCounter) Read(p []byte) (int, error) {
 	c.cr += bytes.Count(p[:n], []byte("\r"))
 
 	if errors.Is(err, encoding.ErrInvalidUTF8) || errors.Is(err, unicode.ErrMissingBOM) {
-		err = WrongEncoding.Wrap(&EncodingError{Line: max(c.lf, c.cr) + 1, Encoding: c.encoding})
+		c.found.Line = max(c.lf, c.cr) + 1
+		err = &c.found
 	}
 	return n, err
 }
 
-// strictDecoder exposes the signs of a wrong encoding, which the decoders of x/text never report.
-type strictDecoder struct {
-	transform.Transformer
+// strictDecoder exposes the bytes that an encoding lacks. The decoders of x/text replace them with
+// U+FFFD, which would pass for valid text.
+type strictDecoder struct{ transform.Transformer }
 
-	isNotUTF8, hasNonASCII bool   // of the input so far
-	partial                []byte // the input's last bytes, if they begin a UTF-8 character
+// Transform implements transform.Transformer.
+func (d strictDecoder) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
+	written, read, err = d.Transformer.Transform(dst, src, atEOF)
+	if isCopy := bytes.HasSuffix(src[:read], dst[:written]); isCopy {
+		return written, read, err
+	}
+
+	for before := range bytes.SplitAfterSeq(dst[:written], []byte("\uFFFD")) {
+		if bytes.HasSuffix(before, []byte("\uFFFD")) {
+			before[len(before)-1] = invalidByte
+		}
+	}
+	return written, read, err
+}
+
+// codePageOf returns the named encoding if it has one byte per character, or else nil.
+func codePageOf(name string) *charmap.Charmap {
+	page, _ := lookup(name).(*charmap.Charmap)
+	return page
+}
+
+// codePageDecoder decodes a code page, and ends a line with invalidByte if it has letters outside
+// ASCII and is valid UTF-8. A code page accepts such a line too, but reads müller as mÃ¼ller.
+// Encodings with several bytes per character are exempt, because they often match UTF-8 by chance.
+type codePageDecoder struct {
+	transform.NopResetter
+	page *charmap.Charmap
+
+	hasUTF8, hasOther bool // which bytes outside ASCII the line has so far
 }
 
 // Transform implements transform.Transformer.
-func (d *strictDecoder) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
-	written, read, err = d.Transformer.Transform(dst, src, atEOF)
+func (d *codePageDecoder) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
+	const maxStepBytes = utf8.UTFMax * utf8.UTFMax
 
-	// The decoder has replaced unknown bytes with U+FFFD, which would pass for valid text.
-	for before := range bytes.SplitAfterSeq(dst[:written], []byte("\uFFFD")) {
-		if bytes.HasSuffix(before, []byte("\uFFFD")) {
-			before[len(before)-1] = 0xff
+	for len(dst)-written >= maxStepBytes {
+		rest := src[read:]
+		if len(rest) == 0 && !atEOF {
+			return written, read, nil
 		}
-	}
+		if !utf8.FullRune(rest) && !atEOF {
+			return written, read, transform.ErrShortSrc
+		}
 
-	if !d.isNotUTF8 {
-		d.partial = append(d.partial, src[:read]...)
-		input := d.partial
-		valid, _, invalid := encoding.UTF8Validator.Transform(input, input, atEOF && err == nil)
-		d.isNotUTF8 = errors.Is(invalid, encoding.ErrInvalidUTF8)
-		d.hasNonASCII = d.hasNonASCII || utf8.RuneCount(input[:valid]) < valid
-		d.partial = slices.Delete(d.partial, 0, valid)
+		r, size := utf8.DecodeRune(rest)
+		switch {
+		case size == 0, r == '\n', r == '\r':
+			if d.hasUTF8 && !d.hasOther {
+				dst[written] = invalidByte
+				written++
+			}
+			d.hasUTF8, d.hasOther = false, false
+		case size > 1:
+			d.hasUTF8 = true
+		case r == utf8.RuneError:
+			d.hasOther = true
+		}
+		if size == 0 {
+			return written, read, nil
+		}
+
+		for _, c := range rest[:size] {
+			written += utf8.EncodeRune(dst[written:], d.page.DecodeByte(c))
+		}
+		read += size
 	}
-	if atEOF && err == nil && d.hasNonASCII && !d.isNotUTF8 {
-		err = errIsUTF8
-	}
-	return written, read, err
+	return written, read, transform.ErrShortDst
 }
 
 // Validate reads a file to its end, and returns an error unless it is plain text that Decode
 // accepts. It returns the encoding in which to write a copy, and whether the file has a byte order
 // mark.
 func Validate(in io.Reader, name string) (_ string, hasBOM bool, _ error) {
-	file := bufio.NewReaderSize(in, SampleBytes)
-	start, err := file.Peek(SampleBytes)
+	text := newCheckedText(in, name)
+	start, err := text.file.Peek(SampleBytes)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", false, err
 	}
@@ -182,14 +266,8 @@ func Validate(in io.Reader, name string) (_ string, hasBOM bool, _ error) {
 		return "", false, err
 	}
 
-	switch {
-	case bytes.HasPrefix(start, []byte(BOM)):
-		name, hasBOM = UTF8, true
-	case bytes.HasPrefix(start, []byte("\xff\xfe")), bytes.HasPrefix(start, []byte("\xfe\xff")):
-		name, hasBOM = UTF16, true
-	}
-	_, err = io.Copy(io.Discard, Decode(file, name))
-	return name, hasBOM, err
+	_, err = io.Copy(io.Discard, text)
+	return text.found.Encoding, text.found.HasBOM, err
 }
 
 // NewEncoder returns a writer that converts UTF-8 to the named encoding, or nil for UTF8. UTF16

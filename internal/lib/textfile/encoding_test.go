@@ -27,14 +27,22 @@ func TestDecode(t *testing.T) {
 		{name: "name from IANA", file: "M\x81ller", encoding: "cp850", want: "Müller"},
 		{name: "Shift JIS", file: "\x93\x63\x92\x86", encoding: "shift_jis", want: "田中"},
 		{name: "ASCII under a code page", file: "anna", encoding: "cp1252", want: "anna"},
+		{name: "GBK that is valid UTF-8", file: "\xc3\xab", encoding: "gbk", want: "毛"},
+		{name: "U+FFFD after a mark", file: BOM + "\uFFFD", encoding: "cp1252", want: "\uFFFD"},
 		{name: "chance pair", file: "\xc3\xa9 \xe9", encoding: "cp1252", want: "Ã© é"},
 
 		{name: "code page", file: "id\r\na\r\n\xb3", wantErr: "line 3 isn't UTF-8"},
 		{name: "CR line ends", file: "id\ra\r\x9f", wantErr: "line 3 isn't UTF-8"},
 		{name: "code page after a mark", file: BOM + "id\n\xfc\n", wantErr: "line 2 isn't UTF-8"},
+		{
+			name: "remedy after a mark", file: BOM + "id\n\xfc\n", encoding: "cp1252",
+			wantErr: "byte order mark says so: correct",
+		},
+		{name: "lone surrogate", file: "\xff\xfe\n\x00\x00\xd8a\x00", wantErr: "2 isn't UTF-16"},
+		{name: "half a code unit", file: "\xff\xfea\x00b", wantErr: "line 1 isn't UTF-16"},
 		{name: "truncated character", file: "id\n\xc5", wantErr: "line 2 isn't UTF-8"},
-		{name: "UTF-16 without a mark", file: "i\x00d\x00", wantErr: "line 1 isn't UTF-8"},
-		{name: "UTF-32", file: "\xff\xfe\x00\x00i\x00\x00\x00", wantErr: "line 1 isn't UTF-8"},
+		{name: "UTF-16 without a mark", file: "i\x00d\x00", wantErr: "--encoding utf-16le"},
+		{name: "UTF-32", file: "\xff\xfe\x00\x00i\x00\x00\x00", wantErr: "line 1 isn't UTF-16"},
 		{name: "no byte order", file: "i\x00d\x00", encoding: "utf16", wantErr: "byte order mark"},
 		{
 			name: "byte that the code page lacks", file: "id\nH\x8fl", encoding: "cp1252",
@@ -42,7 +50,11 @@ func TestDecode(t *testing.T) {
 		},
 		{
 			name: "UTF-8 under a code page", file: "id\nmüller", encoding: "cp1252",
-			wantErr: "the file is UTF-8",
+			wantErr: "line 2 isn't cp1252, or is valid UTF-8 too",
+		},
+		{
+			name: "mixed lines", file: "id\rj\xf6rg\rmüller\rj\xf6rg\r", encoding: "cp1252",
+			wantErr: "line 3 isn't cp1252",
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -57,8 +69,8 @@ func TestDecode(t *testing.T) {
 				if tt.wantErr == "" && (err != nil || string(got) != tt.want) {
 					t.Errorf("Decode(%q) = %q, %v, want %q", tt.file, got, err, tt.want)
 				}
-				isRefused := ProblemOf(err) == WrongEncoding &&
-					strings.Contains(err.Error(), tt.wantErr)
+				invalid, isInvalid := errors.AsType[*EncodingError](err)
+				isRefused := isInvalid && strings.Contains(invalid.Error(), tt.wantErr)
 				if tt.wantErr != "" && !isRefused {
 					t.Errorf("Decode(%q) = %q, %v, want the error %q", tt.file,
 						got, err, tt.wantErr)
@@ -84,6 +96,7 @@ func TestCopyKeepsEncoding(t *testing.T) {
 		name := rapid.SampledFrom([]string{UTF16, "windows-1250", "gb18030"}).Draw(t, "encoding")
 		line := rapid.StringOf(rapid.RuneFrom([]rune("ab ,\nłüŠť€"))).Draw(t, "line")
 		text := "ü " + strings.Repeat(line, rapid.IntRange(1, 500).Draw(t, "lines"))
+		text = strings.ReplaceAll(text, "\n", "\nü ") // so that no line is valid UTF-8 too
 
 		var file bytes.Buffer
 		encoder := NewEncoder(&file, name)

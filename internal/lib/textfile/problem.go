@@ -22,7 +22,6 @@ const (
 	UnreadableOptOuts
 	OptOutsWithoutIDs
 	DuplicateColumn
-	WrongEncoding
 )
 
 type problemError struct {

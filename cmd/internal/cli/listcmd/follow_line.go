@@ -101,7 +101,7 @@ func parseStreamLine(text []byte, o lists.Options) (line streamLine) {
 	text = bytes.TrimPrefix(text, []byte(textfile.BOM)) // a stream may join several files
 	var ev []byte
 	line.position, ev, line.err = splitStreamLine(text)
-	if line.err == nil && !utf8.Valid(text) {
+	if !utf8.Valid(text) && !errors.Is(line.err, errSourceFailed) {
 		line.err = errLineEncoding
 	}
 	if line.err != nil || ev == nil {
@@ -122,10 +122,10 @@ func parseStreamLine(text []byte, o lists.Options) (line streamLine) {
 	return line
 }
 
-// errLineEncoding is returned for a line with bytes that the stream's encoding lacks.
+// errLineEncoding is returned for a line that textfile.DecodeStream has marked as invalid.
 var errLineEncoding = errors.New("the line isn't in the stream's encoding, so it wasn't " +
-	"recorded, even if it is an opt-out, because its id may be misread: send UTF-8, or name the " +
-	"encoding, such as --encoding windows-1252")
+	"recorded, even if it is an opt-out, because its id may be misread: send UTF-8 and omit " +
+	"--encoding, or name the encoding of all lines, such as --encoding windows-1252")
 
 // errSourceFailed is returned when the stream's producer reports an error.
 var errSourceFailed = errors.New("the event producer reported an error")
