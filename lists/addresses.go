@@ -26,6 +26,10 @@ func findAddresses(cell string) []string {
 	seen := map[string]bool{}
 	rest := cell
 	for _, text := range addressCandidates(cell) {
+		if isGarbled(text) {
+			return nil
+		}
+
 		address := trimAddress(text)
 		_, rest, _ = strings.Cut(rest, address)
 		if !isValidAddress(address) || isTruncated(address, rest) {
@@ -63,6 +67,14 @@ func addressCandidates(cell string) []string {
 		}
 	}
 	return candidates
+}
+
+// isGarbled reports whether an address has U+FFFD, or a Latin-1 symbol in its name. A wrong code
+// page turns the ł of łukasz into ³, and without that symbol the address is somebody else's.
+func isGarbled(text string) bool {
+	isSymbol := func(r rune) bool { return r >= '¡' && r <= '¿' && r != '´' }
+	name, _, _ := strings.Cut(text, "@")
+	return strings.ContainsFunc(name, isSymbol) || strings.ContainsRune(text, utf8.RuneError)
 }
 
 // trimAddress removes characters that can't start or end an address, and a label such as mailto: or

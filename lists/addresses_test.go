@@ -44,6 +44,7 @@ func TestAddresses(t *testing.T) {
 			"anna@@example.com", "anna@b@c", "anna@.com", "anna@x..com",
 			"anna@exa$mple.com", "anna@example,org", "anna@example;com", "anna@example .org",
 			anna + " bela@x..org", anna + bela, "'", "\u200b",
+			"³ukasz@x.pl", "pawe³@x.pl", "£ukasz@x.pl", "\ufffdukasz@x.pl", "anna@x.p\ufffd",
 		}},
 	}
 	for _, tt := range tests {

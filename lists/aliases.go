@@ -22,8 +22,8 @@ func (l *autoLayout) addOtherIDs(row *Row, b *eventBuilder, elsewhere []channelD
 	for _, c := range l.otherAddresses {
 		addresses = append(addresses, findAddresses(c.cell(cells))...)
 	}
-	for i, address := range addresses {
-		b.copyDenials(row, address, isGeneral, i == 0 && !l.hasOwnAddress(cells))
+	for _, address := range addresses {
+		b.copyDenials(row, address, isGeneral, l.mayBeRecipient(address, cells))
 	}
 
 	// Parse the phone numbers only if one of the row's opt-outs applies to them.
@@ -37,17 +37,22 @@ func (l *autoLayout) addOtherIDs(row *Row, b *eventBuilder, elsewhere []channelD
 		phones, row.MissedPhone = l.phonesOf(cells)
 	}
 	phones = slices.DeleteFunc(phones, func(phone string) bool { return phone == b.subject })
-	for i, phone := range phones {
+	for _, phone := range phones {
 		if !slices.Contains(b.otherSubjects, phone) {
-			b.copyDenials(row, phone, isGeneral, i == 0 && !l.hasOwnPhone(cells))
+			b.copyDenials(row, phone, isGeneral, !l.hasOwnPhone(cells))
 		}
 	}
 	b.addOtherChannels(row, elsewhere, phones, addresses)
 }
 
-// hasOwnAddress reports whether the id cell has an email address, even an invalid one.
-func (l *autoLayout) hasOwnAddress(cells []string) bool {
-	return strings.Contains(l.subjects.cell(cells), "@")
+// mayBeRecipient reports whether the list's mail may have gone to an address outside the id column.
+// If the row doesn't show which address got it, that holds for each of them.
+func (l *autoLayout) mayBeRecipient(address string, cells []string) bool {
+	if hasOwnAddress := strings.Contains(l.subjects.cell(cells), "@"); hasOwnAddress {
+		return false
+	}
+	main := findAddresses(l.mainAddress.cell(cells))
+	return len(main) == 0 || slices.Contains(main, address)
 }
 
 // hasOwnPhone reports whether the id cell has a phone number, even an invalid one.
@@ -130,7 +135,7 @@ func (s *subjectReader) hidesPerson(cell string) bool {
 func (l *autoLayout) phonesOf(cells []string) (phones []string, err error) {
 	for _, c := range l.phones {
 		cell := c.cell(cells)
-		if !strings.ContainsFunc(cell, unicode.IsDigit) {
+		if !strings.ContainsFunc(cell, isNonzeroDigit) { // empty, or a placeholder
 			continue
 		}
 		found, failed := findPhones(cell, l.options.Country)
@@ -141,6 +146,8 @@ func (l *autoLayout) phonesOf(cells []string) (phones []string, err error) {
 	}
 	return phones, err
 }
+
+func isNonzeroDigit(r rune) bool { return unicode.IsDigit(r) && r != '0' }
 
 func coversEverything(e *consentv1.Event) bool { return isDenial(e) && e.GetScope() == nil }
 
@@ -176,9 +183,9 @@ func (l *autoLayout) deniesGenerally(line int, cells []string) bool {
 // channel, such as a phone number in an email list, a general opt-out is widened to the whole
 // purpose.
 //
-// A bounce concerns only the address or number to which the list's messages went. isMain is set if
-// id is the row's first one, as beside a customer number.
-func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral, isMain bool) {
+// A bounce concerns only the address or number to which the list's messages went. isRecipient is
+// set if that may be id, as beside a customer number.
+func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral, isRecipient bool) {
 	if strings.EqualFold(id, strings.TrimSpace(b.subject)) {
 		return
 	}
@@ -192,7 +199,7 @@ func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral, isMain bool) 
 
 		// An email bounce or a newsletter opt-out doesn't apply to a phone number.
 		missesPhone := isPhone && !isReached && isNarrow
-		if !isOwn || missesPhone || (isBounce && !isMain) {
+		if !isOwn || missesPhone || (isBounce && !isRecipient) {
 			continue
 		}
 		other := row.addCopy(id, ev)

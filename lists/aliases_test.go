@@ -173,6 +173,23 @@ func TestBounceBlocksOneAddress(t *testing.T) {
 			"newsletter/email", "customer_id",
 			"customer_id,cc,email,status\nK1,b@x.org,a@x.org,bounced", "K1 a@x.org",
 		},
+		"second address first": {
+			"newsletter/email", "customer_id",
+			"customer_id,Email 2,Email,status\nK1,b@x.org,a@x.org,bounced", "K1 a@x.org",
+		},
+		"empty main address": {
+			"newsletter/email", "customer_id",
+			"customer_id,Email 2,Email,status\nK1,b@x.org,,bounced", "K1 b@x.org",
+		},
+		"no main address": {
+			"newsletter/email", "customer_id",
+			"customer_id,Email 2,Email 1,status\nK1,b@x.org,a@x.org,bounced", "K1 b@x.org a@x.org",
+		},
+		"no main number": {
+			"newsletter/sms", "customer_id",
+			"customer_id,phone,mobile,status\nK1,+493012345678,+491711234567,bounced",
+			"K1 +493012345678 +491711234567",
+		},
 		"only the second address": {
 			"newsletter/email", "email", "email,work_email,status\n,b@x.org,bounced", "b@x.org",
 		},

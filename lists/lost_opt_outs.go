@@ -34,7 +34,8 @@ func (f *file) excludesOptOuts() bool {
 	if !isAuto || l.mailchimp == nil || isDenialKind(l.allRows) || len(f.partitions) > 0 {
 		return false
 	}
-	return l.mailchimp.status == statusSubscribed && !l.mailchimp.hasStatusColumn
+	return l.mailchimp.status == statusSubscribed && !l.mailchimp.hasStatusColumn &&
+		l.sectionOf(1).meaning == statusMissing
 }
 
 // listsOptOut reports whether a line is in an opt-out section, or in a list of opt-outs.

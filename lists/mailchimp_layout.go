@@ -82,6 +82,12 @@ func newMailchimpExport(o *Options, f *file, s *inferredSchema) (*mailchimpExpor
 	return m, nil
 }
 
+// excludesConsents reports whether the export's type already shows that nobody in it is subscribed,
+// so that its name adds nothing. It is false for a nil export.
+func (m *mailchimpExport) excludesConsents() bool {
+	return m != nil && (m.status.isDenial() || m.status == statusNone)
+}
+
 // complete applies Mailchimp's status and opt-in rules to the state that was read from a row.
 //
 // Without OPTIN_TIME the address was imported, and CONFIRM_TIME is the time of the import. With

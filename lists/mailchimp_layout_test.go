@@ -210,6 +210,37 @@ func TestMailchimpZIP(t *testing.T) {
 	}
 }
 
+// TestNameOfOptOutsOverridesMailchimpColumns reads exports that lack UNSUB_TIME and CLEAN_TIME.
+func TestNameOfOptOutsOverridesMailchimpColumns(t *testing.T) {
+	const list = "Email Address,OPTIN_TIME,CONFIRM_TIME,LAST_CHANGED\n" +
+		"a@x.org,2024-01-02 10:00:00,2024-01-02 10:05:00,2024-03-01 10:00:00\n"
+
+	for name, want := range map[string]string{
+		"unsubscribed.csv":                            "granted withdrawn",
+		"unsubscribed/part-0.csv":                     "granted withdrawn",
+		"unsubscribed_members_export_7c1d09e4f2.csv":  "granted withdrawn",
+		"cleaned_members_export_7c1d09e4f2.csv":       "granted undeliverable",
+		"subscribed_members_export_7c1d09e4f2.csv":    "granted",
+		"nonsubscribed_members_export_7c1d09e4f2.csv": "",
+	} {
+		path := writeZIP(t, name, list)
+		for _, format := range []Format{Auto, Mailchimp} {
+			o := Options{Format: format, Permission: "newsletter/email", Now: now}
+			var kinds []string
+			for _, e := range readAll(t, openList(t, o, path))[0].Events {
+				kinds = append(kinds, enumName(e.Kind, "EVENT_KIND_"))
+			}
+			equal(t, name, strings.Join(kinds, " "), want)
+		}
+
+		if strings.HasPrefix(want, "granted ") {
+			o := Options{Format: CSV, Permission: "newsletter/email", Now: now}
+			o.Columns = map[string]string{"granted_at": "OPTIN_TIME"}
+			hasText(t, name, openError(t, o, path), "add --all-rows")
+		}
+	}
+}
+
 func TestGroupBySubject(t *testing.T) {
 	in := writeList(t, "in.csv",
 		subscribedHeader+

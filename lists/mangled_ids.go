@@ -41,6 +41,7 @@ func (s *subjectReader) keepsOptOut(cell string, err error) bool {
 // Descriptions of mangled ids. Each follows the quoted id in an error message.
 const (
 	problemMissing = "is a marker for a missing value: fill in the person's id"
+	problemGarbled = "has a symbol that may be a misread letter: check the file's encoding"
 	problemHeader  = "is the column name: remove the repeated header"
 	problemGrouped = "contains thousands separators or a decimal comma: export the ids " +
 		"as text or as integers"

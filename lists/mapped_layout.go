@@ -60,6 +60,13 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 		if err != nil {
 			return nil, fmt.Errorf("field %s: %w", fd.name, err)
 		}
+		mayAllow := fd.group == eventField && !isDenialKind(fd.kind)
+		if mayAllow && IsNegativeName(f.header[c], o.Permission) {
+			return nil, fmt.Errorf("field %s: the name of column %s suggests an opt-out, so "+
+				"nothing was recorded: map it to withdrawn_at, or rename it if it has consents",
+				fd.name, quoteValue(f.header[c]))
+		}
+
 		l.fields = append(l.fields, mappedField{field: fd, column: c})
 		mapped = append(mapped, c)
 		hasEvents = hasEvents || fd.group == eventField

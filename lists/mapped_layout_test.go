@@ -303,3 +303,20 @@ func TestMappedListOfOptOuts(t *testing.T) {
 		})
 	}
 }
+
+func TestOptOutColumnIsNoConsentTime(t *testing.T) {
+	for column, isRefused := range map[string]bool{
+		"unsubscribed_at": true, "Opt-out date": true, "revoked_at": true,
+		"subscribed_at": false, "Opt-in": false, "created_at": false, "price_drop_alerts_at": false,
+	} {
+		o := Options{Format: CSV, Permission: "price_drop_alerts/email", Now: now}
+		o.Columns = map[string]string{"granted_at": column}
+		path := writeList(t, "list.csv", "email,"+column+"\na@x.org,2024-01-02\n")
+
+		want := "<nil>"
+		if isRefused {
+			want = "map it to withdrawn_at"
+		}
+		hasText(t, column, openError(t, o, path), want)
+	}
+}

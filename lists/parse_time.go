@@ -84,6 +84,9 @@ func ParseTime(text string, zone *time.Location) (TimeRange, error) {
 	if isNumber(text) {
 		err = dates.ErrNoTime
 	}
+	if errors.Is(err, dates.ErrUnknownOrder) {
+		err = fmt.Errorf("%w: write the date as YYYY-MM-DD", err)
+	}
 	if err != nil {
 		return TimeRange{}, timeError(text, err)
 	}

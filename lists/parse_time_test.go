@@ -166,3 +166,8 @@ func TestQuotedValues(t *testing.T) {
 		equal(t, value, quoteValue(value), want)
 	}
 }
+
+func TestAmbiguousFlagSuggestsISO(t *testing.T) {
+	_, err := ParseTime("03/04/2026", nil)
+	hasText(t, "ParseTime", err, "YYYY-MM-DD")
+}

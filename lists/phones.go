@@ -20,8 +20,9 @@ var (
 	errRounded = rowError(reasonUnusableSubject, "a spreadsheet has rounded the phone number "+
 		"(as in 4.91714E+11): export the list again, and format the column as Text before "+
 		"saving it in a spreadsheet")
-	errBesidePhone = rowError(reasonUnusableSubject, "unexpected text in a phone number cell, "+
-		"so an opt-out could be missed: keep only the number")
+	errBesidePhone = rowError(reasonUnusableSubject, "invalid number or unexpected text in a "+
+		"phone number cell, so an opt-out could be missed: keep only a valid number, or empty "+
+		"the cell")
 	errNoCountry = optionError(OptionCountry, reasonUnusableSubject,
 		"the phone number has no country code, such as +49")
 	errAmbiguousPhone = rowError(reasonUnusableSubject, "the phone number may start with a "+

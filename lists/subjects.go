@@ -80,6 +80,9 @@ func (s *subjectReader) readCell(whole []string) ([]string, error) {
 		if hasControlSeparator(text) {
 			return whole, damagedID(cell, problemJoined)
 		}
+		if slices.ContainsFunc(addressCandidates(cell), isGarbled) {
+			return whole, cmp.Or(checkSubject(cell), damagedID(cell, problemGarbled))
+		}
 
 		// In a column that the caller specified, keep an id such as "okta|anna@example.org" intact.
 		found := findAddresses(cell)
