@@ -1,6 +1,7 @@
 package consenttable
 
 import (
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -91,16 +92,25 @@ func BooleanOf(word string) (answer Answer, isKnown bool) {
 	return None, false
 }
 
+// answerOf returns the declared or built-in meaning of a lowercase value.
+func (l *Layout) answerOf(word string) (answer Answer, isKnown bool) {
+	if answer, isKnown = l.Values[word]; isKnown {
+		return answer, true
+	}
+
+	answer, isKnown = BooleanOf(word)
+	if isKnown && l.Values != nil {
+		answer, isKnown = l.Values[strconv.FormatBool(answer == Yes)]
+	}
+	return answer, isKnown
+}
+
 func (l *Layout) parseAnswer(cell string) (Answer, *problem) {
 	if cell == "" && l.Empty != nil {
 		return *l.Empty, nil
 	}
 
-	word := strings.ToLower(cell)
-	answer, isKnown := l.Values[word]
-	if l.Values == nil {
-		answer, isKnown = BooleanOf(word)
-	}
+	answer, isKnown := l.answerOf(strings.ToLower(cell))
 	if isKnown || isNull(cell) {
 		return answer, nil
 	}

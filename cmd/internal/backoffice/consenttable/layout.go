@@ -22,7 +22,8 @@ type Layout struct {
 	LiteralIDs bool
 
 	Answers []AnswerColumn
-	// Values maps lowercase cell values to answers, replacing the built-in true/false spellings.
+	// Values maps lowercase cell values to answers, replacing the built-in meanings. The keys true
+	// and false cover every spelling that BooleanOf knows, unless that spelling has its own key.
 	Values map[string]Answer
 	// Empty is the declared meaning of an empty answer cell, or nil.
 	Empty *Answer
@@ -104,32 +105,29 @@ func (l *Layout) Validate() error {
 	return l.checkNegativeNames()
 }
 
-// checkNegativeNames returns an error if a true would be taken for a consent, although the name of
-// its column or purpose says the opposite.
+// checkNegativeNames returns an error if a true or a time would be taken for a consent, although
+// the name of its column or purpose says the opposite.
 func (l *Layout) checkNegativeNames() error {
-	if l.Values != nil || len(l.Answers) == 0 {
+	if l.Values != nil || !l.hasConsents() {
 		return nil
 	}
 
-	// A name from the policy, such as price_drop_alerts, is the use that a consent allows.
-	isNegative := func(name, permission string) bool {
-		purpose, _, _ := strings.Cut(permission, "/")
-		isOwnName := strings.EqualFold(name, purpose) || strings.EqualFold(name, permission)
-		return !isOwnName && lists.IsNegativeName(name)
+	remedy := "If true is an opt-out, import it separately with --value true=no --value " +
+		"false=none. If true is a consent, add --value true=yes --value false=no"
+	if l.GrantedAt != "" {
+		remedy = "If its times are opt-outs, import it separately with --revoked-at instead of " +
+			"--granted-at. If they are consents, rename it in the export"
 	}
-	const remedy = "If true is an opt-out, import it separately with --value true=no --value " +
-		"false=none. If true is a consent, add --value true=yes --value false=no. Spell true " +
-		"and false as in your table"
 
-	for _, column := range l.Answers {
-		if isNegative(column.Name, l.permissionOf(column)) {
+	for _, column := range append([]AnswerColumn{{Name: l.GrantedAt}}, l.Answers...) {
+		if lists.IsNegativeName(column.Name, l.permissionOf(column)) {
 			return fmt.Errorf("ambiguous column %q: its name suggests an opt-out. %s",
 				column.Name, remedy)
 		}
 	}
 	for _, value := range slices.Sorted(maps.Keys(l.Purposes)) {
 		for _, permission := range l.Purposes[value] {
-			if isNegative(value, permission) {
+			if lists.IsNegativeName(value, permission) {
 				return fmt.Errorf("ambiguous purpose %q: its name suggests an opt-out. %s",
 					value, remedy)
 			}

@@ -121,11 +121,19 @@ func (r *reader) warnAboutEmptyFiles() {
 // checkEmptyCells returns an error if the empty cells of a column may be its opt-outs.
 func (r *reader) checkEmptyCells() error {
 	p := r.parser
+	if p.layout.Empty != nil || !p.layout.hasConsents() {
+		return nil
+	}
+
+	// A no shows how the export spells false, so an empty column beside it is merely unanswered.
+	hasNo := func(cell answerCell) bool { return cell.counts[No] > 0 }
+	spellsFalse := slices.ContainsFunc(p.answers, hasNo)
+
 	for _, cell := range p.answers {
-		lacksNo := cell.counts[Yes] > 0 && cell.counts[No] == 0
-		if lacksNo && cell.empty > 0 && p.layout.Empty == nil {
-			return fmt.Errorf("column %q has yeses and %s, but never a no. If false was exported "+
-				"as an empty cell, as by PHP, add --value '=no'. Otherwise add --value '=none'",
+		isUnanswered := spellsFalse && cell.counts[Yes] == 0
+		if cell.empty > 0 && !hasNo(cell) && !isUnanswered {
+			return fmt.Errorf("column %q has %s, but never a no. If false was exported as an "+
+				"empty cell, as by PHP, add --value '=no'. Otherwise add --value '=none'",
 				p.columns[cell.index].name, wording.CountOf(cell.empty, "empty cell"))
 		}
 	}

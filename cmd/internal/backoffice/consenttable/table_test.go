@@ -366,7 +366,7 @@ func TestInvalidTables(t *testing.T) {
 		},
 		"address as a value": {nil, wide + "1,bo@example.com,1709283600\n", "unknown value (not shown)"},
 		"undeclared boolean": {
-			with(wideLayout(), func(l *Layout) { l.Values = map[string]Answer{"true": No} }),
+			with(wideLayout(), func(l *Layout) { l.Values = map[string]Answer{"false": No} }),
 			wide + valid, `unknown value "t"`,
 		},
 		"unknown purpose": {
@@ -516,6 +516,8 @@ func FuzzParseNumeric(f *testing.F) {
 
 func TestUnambiguousTimes(t *testing.T) {
 	for cell, want := range map[string]string{
+		"2024-03-14 10:00:00 -0600 CST": "2024-03-14 16:00:00",
+		"2024-03-14 10:00:00 +0800 CST": "2024-03-14 02:00:00",
 		"2024-04-25 9:05:00Z":           "2024-04-25 09:05:00",
 		"2024/04/25 09:05:00 +02:00":    "2024-04-25 07:05:00",
 		"14 Mar 2024 09:05:00 CET":      "2024-03-14 08:05:00",
@@ -537,6 +539,29 @@ func TestEmptyArray(t *testing.T) {
 		}
 		table.Close()
 	}
+}
+
+func TestOptOutTimeIsNoConsentTime(t *testing.T) {
+	for name, change := range map[string]func(*Layout){
+		"column":  func(l *Layout) { l.GrantedAt = "unsubscribed_at" },
+		"purpose": func(l *Layout) { l.Purposes = map[string][]string{"ads_opt_out": {"ads"}} },
+	} {
+		err := with(timestampLayout(), change).Validate()
+		if err == nil || !strings.Contains(err.Error(), "--revoked-at") {
+			t.Errorf("Validate() with a negative %s = %v, want the advice --revoked-at", name, err)
+		}
+	}
+}
+
+func TestEmptyColumnBesideNoIsUnanswered(t *testing.T) {
+	layout := with(wideLayout(), func(l *Layout) {
+		l.Answers = []AnswerColumn{{"ads", "ads"}, {"news", "news/email"}}
+	})
+	table, err := readFiles(t, layout, writeFiles(t, "id,ads,news,at\n1,f,,1709283600\n"))
+	if err != nil {
+		t.Fatalf("Read() = %v, want no error", err)
+	}
+	table.Close()
 }
 
 func TestNegativeNames(t *testing.T) {

@@ -29,6 +29,8 @@ var (
 	dottedDate = regexp.MustCompile(`^(\d\d?)\. ?(\d\d?)\. ?(\d{4})(?:,?( .*))?$`)
 	// unorderedDate matches the start of 03/04/2025 and of 21.03.25.
 	unorderedDate = regexp.MustCompile(`^\d\d?(?:[/-]\d\d?[/-]\d|\.\d\d?\.\d\d\b)`)
+	// offsetAndCST matches 2024-03-14 10:00:00 -0600 CST.
+	offsetAndCST = regexp.MustCompile(`(?i)^(.*:.*[+-]\d\d(?::?\d\d)?) \(?CST\)?$`)
 )
 
 // parseWritten parses a cell in any supported format. isNever is set for NULL and its sentinels.
@@ -45,10 +47,19 @@ func parseWritten(cell string) (written dates.Time, isNever, isValid bool) {
 	if written, isValid = parseNumeric(cell); isValid || unorderedDate.MatchString(cell) {
 		return written, false, isValid
 	}
+
+	// CST may be Chicago or China, so only the offset before it can give the zone.
+	if strings.Contains(strings.ToUpper(cell), "CST") {
+		parts := offsetAndCST.FindStringSubmatch(cell)
+		if parts == nil {
+			return written, false, false
+		}
+		cell = parts[1]
+	}
+
 	written, err := dates.Parse(cell)
-	isPlaceholder := errors.Is(err, dates.ErrNoDate)                   // such as 0001-01-01
-	hasAmbiguousZone := strings.Contains(strings.ToUpper(cell), "CST") // Chicago, or China
-	return written, false, isPlaceholder || (err == nil && !hasAmbiguousZone)
+	isPlaceholder := errors.Is(err, dates.ErrNoDate) // such as 0001-01-01
+	return written, false, isPlaceholder || err == nil
 }
 
 // parseAny parses a time in the past or in the future.

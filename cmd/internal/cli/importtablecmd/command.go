@@ -33,7 +33,7 @@ name. Each FILE is CSV or TSV with a header, or JSON Lines, and may be gzipped. 
 
 A yes is recorded as a consent and a no as a withdrawal. NULL records nothing. For a column in
 which true is an opt-out, add --value true=no --value false=none. The command stops and asks for
---value if a column's name suggests an opt-out, or if it has yeses and empty cells but never a no.
+--value if a column's name suggests an opt-out, or if it has empty cells but never a no.
 
 With --updated-at, a yes never overrides an opt-out, because an unrelated change may have updated
 its row. Use --chosen-at if the column is the time of the answer, as in a log.

@@ -470,6 +470,11 @@ func TestAmbiguousTables(t *testing.T) {
 			"picks_opt_out", "other,false,AT jörg,true,AT",
 			"--value true=no --value false=none", "--value true=no --value false=none",
 		},
+		"negative name in PostgreSQL": {
+			"picks_opt_out", "other,f,AT jörg,t,AT",
+			"--value true=no --value false=none", "--value true=no --value false=none",
+		},
+		"only empty cells":       {"ok", "jörg,,AT", "--value '=no'", "--value =no"},
 		"false as an empty cell": {"ok", "other,1,AT jörg,,AT", "--value '=no'", "--value =no"},
 		"code page": {
 			"ok", "other,1,AT j\xf6rg,0,AT", "--encoding windows-1252", "--encoding windows-1252",

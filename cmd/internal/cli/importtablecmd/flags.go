@@ -187,7 +187,7 @@ func (f *flags) setMethod(name string) error {
 	ev.Evidence.Method = event.Method(method)
 	if ev.IsDenial() {
 		return fmt.Errorf("%s doesn't produce valid consents: to import only the opt-outs, use "+
-			"--value true=none --value false=no (replace true and false with your table's values)",
+			"--value true=none --value false=no, or your table's values if they aren't booleans",
 			name)
 	}
 	f.layout.Evidence.Method = method
