@@ -52,9 +52,7 @@ func (c *Context) commandToResend(event *consentv1.Event, at time.Time) string {
 	if reference := evidence.GetReference(); reference != "" {
 		flags = append(flags, "--proof", reference)
 	}
-	if tenant := c.NamedTenant(); tenant != "" {
-		flags = append(flags, "--tenant", tenant)
-	}
+	flags = append(flags, c.serverFlags()...)
 
 	operands = slices.Insert(operands, 0, event.GetSubject())
 	words := slices.Concat(operands, flags)
@@ -65,6 +63,26 @@ func (c *Context) commandToResend(event *consentv1.Event, at time.Time) string {
 		words[i] = wording.ShellQuote(word)
 	}
 	return "consentd record " + verb + " " + strings.Join(words, " ")
+}
+
+// serverFlags returns the flags with which another command reaches the same server and tenant.
+func (c *Context) serverFlags() (flags []string) {
+	add := func(name, value string) {
+		if value != "" {
+			flags = append(flags, name, value)
+		}
+	}
+
+	if c.Addr != DefaultAddr {
+		add("--addr", c.Addr)
+	}
+	add("--tenant", c.NamedTenant())
+	add("--token-file", c.Credentials.Token)
+	add("--ca", c.Credentials.files.CA)
+	add("--cert", c.Credentials.files.Cert)
+	add("--cert-key", c.Credentials.files.Key)
+	add("--server-name", c.Credentials.files.ServerName)
+	return flags
 }
 
 // verbToResend returns the subcommand of record for a kind of blocking event, and whether it needs

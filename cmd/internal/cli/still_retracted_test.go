@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -20,5 +21,17 @@ func TestCommandToResendQuotesIDs(t *testing.T) {
 		if want = "consentd record suppress " + want; got != want {
 			t.Errorf("commandToResend(%q) = %s, want %s", id, got, want)
 		}
+	}
+}
+
+func TestCommandToResendReachesTheSameServer(t *testing.T) {
+	c := &Context{Addr: "db1:7433"}
+	c.Credentials.Token, c.Credentials.files.CA = "my token", "ca.pem"
+	event := &consentv1.Event{Subject: "anna", Kind: consentv1.EventKind_EVENT_KIND_SUPPRESSED}
+
+	got := c.commandToResend(event, time.Now())
+	const want = " --addr db1:7433 --token-file 'my token' --ca ca.pem"
+	if !strings.HasSuffix(got, want) {
+		t.Errorf("commandToResend() = %s, want the suffix %s", got, want)
 	}
 }

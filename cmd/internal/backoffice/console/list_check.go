@@ -44,6 +44,8 @@ type listResult struct {
 	presumed listaudit.Presumed
 	rows     *listRows // nil for a list that can't be written back
 
+	overridesRecords bool // the list denies somebody whom the records allow
+
 	listPeople                      // the people that an import would record
 	others     map[string]peopleSet // people who opt out of another channel, keyed by channel
 	Missed     missedOptOuts
@@ -359,6 +361,7 @@ func (c *Console) decideRows(
 		Permission:   check.options.Permission,
 		SimilarGoods: check.similarGoods,
 		RecordsOnly:  check.options.SubjectsOnly,
+		OldOptOuts:   check.oldOptOuts,
 		Detailed:     true,
 		DatesIn:      c.o.Zone,
 	})
@@ -390,6 +393,7 @@ func (c *Console) decideRows(
 func (r *listResult) add(row *listaudit.Row) {
 	r.Add(row)
 	r.presumed.Add(row)
+	r.overridesRecords = r.overridesRecords || row.IsDeniedByList()
 	r.addMissing(row)
 	r.Missed.add(&row.Row)
 	r.Ignored += min(1, len(row.Ignored))

@@ -41,13 +41,15 @@ type listQuestions struct {
 	IsBought    bool   // all lists in the upload come from a third party
 	WrongColumn string // the chosen id column, if it contains no ids
 	WrongLine   int    // the first line that isn't in the list's encoding, or 0
+	AreOld      bool   // see upload.oldOptOuts
 	IsOpen      bool   // at least one answer is missing
 }
 
 // The keys in listQuestions.Asks that no row error names.
 const (
-	asksEncoding = "Encoding"
-	asksNewIDs   = "NewIDs"
+	asksEncoding   = "Encoding"
+	asksNewIDs     = "NewIDs"
+	asksOldOptOuts = "OldOptOuts"
 )
 
 // listChoice asks for the meaning of a cell value or a column.
@@ -186,6 +188,11 @@ func (c *listCheck) form(language int) listForm {
 			form.Lists = append(form.Lists, questions)
 		}
 	}
+
+	if c.result.overridesRecords || c.oldOptOuts {
+		form.Lists = append(form.Lists,
+			listQuestions{Asks: map[string]bool{asksOldOptOuts: true}, AreOld: c.oldOptOuts})
+	}
 	return form
 }
 
@@ -233,11 +240,10 @@ func (c *listCheck) questionsAfterError(language int) []listQuestions {
 	}
 
 	unreadable, hasList := errors.AsType[*lists.FileError](c.err)
-	if hasList && textfile.ProblemOf(c.err) == textfile.WrongEncoding {
+	undecoded, isUndecoded := errors.AsType[*textfile.EncodingError](c.err)
+	if hasList && isUndecoded && !undecoded.HasBOM {
 		q := c.newQuestions(unreadable.List, language)
-		if undecoded, hasLine := errors.AsType[*textfile.EncodingError](c.err); hasLine {
-			q.WrongLine = undecoded.Line
-		}
+		q.WrongLine = undecoded.Line
 		q.Asks[asksEncoding] = true
 		q.IsOpen = true
 		return []listQuestions{q}
@@ -367,6 +373,10 @@ func answerList(r *request, _ listCheck, c *listCheck) error {
 func (r *request) answeredUpload(c *listCheck) (upload, error) {
 	changed := c.upload
 	changed.newIDs = c.newIDs || r.PostForm.Has("new_ids")
+	if answer := r.PostForm.Get("old_opt_outs"); answer != "" {
+		changed.oldOptOuts = answer == "yes"
+	}
+
 	changed.options.Lists = map[string]lists.Options{}
 	for _, name := range c.lists {
 		own := c.optionsOf(name)

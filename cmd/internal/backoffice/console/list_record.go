@@ -91,7 +91,9 @@ func (c *Console) importList(ctx context.Context, check *listCheck, u *upload, i
 
 	var replays importer.Replays
 	visit := func(soFar *importer.Summary, row *importer.Row) {
-		replays.Add(row)
+		if !u.oldOptOuts {
+			replays.Add(row)
+		}
 		if len(row.StillRetracted) > 0 && len(into.retracted) < maxLater {
 			first := row.Events[row.StillRetracted[0].GetEvent()]
 			into.retracted = append(into.retracted, first.GetSubject())

@@ -84,3 +84,30 @@ func TestDownloadEscapesFormulaID(t *testing.T) {
 		b.get(page.path+file, http.StatusOK).mustHave(t, "\n'"+id)
 	}
 }
+
+func TestRepeatedOptOutDeniesUntilItIsCalledOld(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	b := open(t, c)
+	upload := func() reply {
+		return b.uploadAll([2]string{"list.csv", "email,status\n" + anna + ",unsubscribed\n"})
+	}
+	record := func(page reply) reply {
+		return b.record(b.result(b.get(page.path+"/refusals", http.StatusOK)))
+	}
+	record(upload())
+	consentTo(t, c, anna)
+
+	page := upload()
+	page.mustHave(t, `name="old_opt_outs"`)
+	if got := b.get(page.path+"/allowed", http.StatusOK).text; strings.Contains(got, anna) {
+		t.Errorf("allowed rows = %q, want nobody", got)
+	}
+
+	page = b.result(b.post(page.path, http.StatusOK, url.Values{"old_opt_outs": {"yes"}}))
+	page.mustHave(t, `id="old-yes" value="yes" checked`)
+	b.get(page.path+"/allowed", http.StatusOK).mustHave(t, anna)
+	if got := record(page).text; strings.Contains(got, "Repeated opt-outs") {
+		t.Errorf("import of old opt-outs shows a warning, want none:\n%s", got)
+	}
+}

@@ -73,6 +73,7 @@ type upload struct {
 	notice       uint32             // suggested notice version for a multi-file upload
 	similarGoods bool
 	newIDs       bool              // the user vouches for the format of the ids
+	oldOptOuts   bool              // see listaudit.Options.OldOptOuts
 	given        map[string]string // the user's answers, keyed by form field
 	// columns maps a list to its candidate id columns, if the id column is ambiguous.
 	columns map[string][]string

@@ -147,8 +147,42 @@ func (c *comparison) add(person string, events []*consentv1.Event) {
 	}
 }
 
+// dropRetracted removes the blocking events that an import leaves retracted from the batch. The dry
+// run of a write would apply them.
+func (c *comparison) dropRetracted(ctx context.Context) error {
+	if !slices.ContainsFunc(c.events, isBlocking) {
+		return nil
+	}
+
+	sent := slices.Clone(c.events)
+	rows := func(yield func(*consentv1.ImportRow, error) bool) {
+		for i, event := range sent {
+			row := &consentv1.ImportRow{Row: uint64(i + 1), Events: sent[i : i+1]}
+			if isBlocking(event) && !yield(row, nil) {
+				return
+			}
+		}
+	}
+
+	for reply, err := range c.server.Import(ctx, rows, client.ImportOptions{ValidateOnly: true}) {
+		if err != nil {
+			return err
+		}
+		for _, result := range reply.GetResults() {
+			if len(result.GetStillRetracted()) > 0 {
+				c.events[result.GetRow()-1] = nil
+			}
+		}
+	}
+	c.events = slices.DeleteFunc(c.events, func(e *consentv1.Event) bool { return e == nil })
+	return nil
+}
+
 // ask sends the pending batch as a dry run, and counts the changed decisions.
 func (c *comparison) ask(ctx context.Context) error {
+	if err := c.dropRetracted(ctx); err != nil {
+		return err
+	}
 	if len(c.events) == 0 {
 		return nil
 	}

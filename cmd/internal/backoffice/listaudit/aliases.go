@@ -26,8 +26,8 @@ type person struct {
 	decisive []string // cached result of decisiveIDs
 }
 
-// people holds the subjects that have aliases or invalid rows, keyed by personKey.
-type people map[string]*person
+// personIndex holds the subjects that have aliases or invalid rows, keyed by personKey.
+type personIndex map[string]*person
 
 func personKey(subject string) string {
 	subject = subjectid.Restored(subject)
@@ -36,12 +36,12 @@ func personKey(subject string) string {
 }
 
 // readPeople reads the whole list to collect each person's aliases, then resets it.
-func readPeople(list *lists.Reader) (people, error) {
+func readPeople(list *lists.Reader) (personIndex, error) {
 	if err := list.Reset(); err != nil {
 		return nil, err
 	}
 
-	all := people{}
+	all := personIndex{}
 	for {
 		row, err := list.Next()
 		if errors.Is(err, io.EOF) {
@@ -60,7 +60,7 @@ func readPeople(list *lists.Reader) (people, error) {
 	return all, list.Reset()
 }
 
-func (all people) add(row *lists.Row) {
+func (all personIndex) add(row *lists.Row) {
 	if row.Subject == "" || (len(row.AlsoKnownAs) == 0 && row.Err == nil) {
 		return
 	}

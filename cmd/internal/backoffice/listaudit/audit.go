@@ -30,6 +30,9 @@ type Options struct {
 	SimilarGoods bool   // the advertised products are similar to past purchases
 	RecordsOnly  bool   // ignore the events in the list
 	Detailed     bool   // fetch each row's failed conditions, which NewWriter needs
+	// OldOptOuts declares that the list repeats earlier imports. A replayed or retracted opt-out
+	// then has no effect, as in an import. Otherwise it denies, because it may be new.
+	OldOptOuts bool
 	// EveryRow disables duplicate detection, for tables with many rows per person. A Summary then
 	// counts rows instead of people, and NewAllowedWriter keeps every allowed row.
 	EveryRow bool
@@ -44,7 +47,7 @@ type Auditor struct {
 	server *client.Client
 	list   *lists.Reader
 	groups *lists.SubjectGroups // rows grouped by subject; nil with RecordsOnly
-	people people               // nil without alias columns
+	people personIndex          // nil without alias columns
 	known  knownExplanations
 }
 
@@ -90,6 +93,11 @@ type Row struct {
 func (r *Row) IsAllowed() bool {
 	return r.Rejected == nil &&
 		r.Answer.GetAnswer().GetDecision() == consentv1.Decision_DECISION_ALLOW
+}
+
+// IsDeniedByList reports whether the records allow the row's subject, but the list's events don't.
+func (r *Row) IsDeniedByList() bool {
+	return r.Rejected == nil && r.checked.Allowed && !r.IsAllowed()
 }
 
 // Remedy returns the remedy for the condition that caused a denial.

@@ -1,17 +1,20 @@
 package listaudit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"sync"
 
 	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/privacysignal"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
@@ -149,11 +152,16 @@ func (a *Auditor) explainRequest(row *Row) *consentv1.ExplainRequest {
 		slices.ContainsFunc(rules.ReasonEvents(reason), event.Kind.IsDenial)
 	isDated := a.o.DatesIn != nil && len(row.events) == 0 && mayBeBlocked
 
+	events := row.listEvents()
+	if !a.o.OldOptOuts {
+		renewDenials(events)
+	}
+
 	return &consentv1.ExplainRequest{
 		Subject:      row.Subject,
 		Permissions:  []string{a.o.Permission},
 		SimilarGoods: a.o.SimilarGoods,
-		Suppose:      row.listEvents(),
+		Suppose:      events,
 		OmitSteps:    !isDated,
 		AlsoKnownAs:  row.aliases,
 	}
@@ -173,6 +181,31 @@ func (r *Row) listEvents() []*consentv1.Event {
 		}
 	}
 	return events
+}
+
+// renewDenials replaces each blocking event with a copy that has its own source, so that the server
+// takes it neither for a replay nor for a retracted event.
+//
+// Anna unsubscribes, subscribes again, and is "unsubscribed" in today's list too. She may have
+// opted out twice, so the audit doesn't allow her.
+func renewDenials(events []*consentv1.Event) {
+	// A retraction in the list would no longer find its event.
+	isRetraction := func(e *consentv1.Event) bool { return e.GetRetraction() != nil }
+	if slices.ContainsFunc(events, isRetraction) {
+		return
+	}
+
+	for i, ev := range events {
+		if !people.EventOf(ev).IsDenial() {
+			continue
+		}
+
+		renewed := proto.CloneOf(ev)
+		renewed.Evidence = cmp.Or(renewed.Evidence, &consentv1.Evidence{})
+		prefix := privacysignal.ObjectionPrefix(renewed.Evidence.Source)
+		renewed.Evidence.Source = prefix + "the audited list"
+		events[i] = renewed
+	}
 }
 
 // answer is the time-independent part of a check result, used as a cache key.

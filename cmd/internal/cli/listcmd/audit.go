@@ -43,7 +43,8 @@ another channel, or don't contact. It records nothing.
 A FILE may be CSV, JSON Lines or a workbook, or a directory of them. Gzip is detected.
 
 Opt-outs in the list apply in addition to the recorded events. With --format auto, consents in the
-list also apply, so you can audit a list before importing it.
+list also apply, so you can audit a list before importing it. An opt-out applies even if it repeats
+an earlier import or a retracted event, because it may be new. Add --old-opt-outs for a full export.
 
 Use --out to write the list as CSV, with the added columns decision, reason, basis, obligations,
 failed_conditions, remedy and advice. Contact only the rows whose decision is ALLOW, or use --only
@@ -131,7 +132,15 @@ func (f *auditFlags) setOptions() error {
 			"recorded events: omit --format")
 	}
 
-	return f.resolve()
+	if err := f.resolve(); err != nil {
+		return err
+	}
+
+	// An import fails if the zone matters. An audit records nothing, so it can simply deny.
+	if options.NewOptOuts {
+		f.times.PostponeOptOuts(options, f.at)
+	}
+	return nil
 }
 
 // workbookExtensions are the extensions under which a spreadsheet program expects a workbook.
@@ -199,6 +208,7 @@ func runAudit(
 		Permission:   f.options.Permission,
 		SimilarGoods: f.SimilarGoods,
 		RecordsOnly:  f.options.SubjectsOnly,
+		OldOptOuts:   f.oldOptOuts,
 		Detailed:     f.out != "" && f.only == "",
 		EveryRow:     f.only != "" && list.IsDataTable(),
 	})

@@ -106,6 +106,67 @@ func TestRefusedAuditIsNotPrinted(t *testing.T) {
 	}
 }
 
+// TestAuditAppliesIgnoredOptOuts audits the lists whose import fails, because their opt-out has no
+// effect.
+func TestAuditAppliesIgnoredOptOuts(t *testing.T) {
+	t.Parallel()
+	const anna = "anna@example.com"
+
+	for name, tt := range map[string]struct {
+		list, flags, remedy string
+		isRetracted         bool
+	}{
+		"repeated": {list: "email,status\nID,unsubscribed", remedy: "--old-opt-outs"},
+		"retracted": {
+			list: "email,status\nID,unsubscribed", remedy: "--old-opt-outs", isRetracted: true,
+		},
+		"retracted with a date": {
+			list:   "email,unsubscribed_at\nID,2025-04-01T10:00:00Z",
+			remedy: "--old-opt-outs", isRetracted: true,
+		},
+		"time without a zone": {
+			list:  "email,status\nID,unsubscribed",
+			flags: "--new-opt-outs --at 2025-03-01T17:00 ", remedy: "--timezone UTC",
+		},
+		"date without a zone": {
+			list:  "email,status\nID,unsubscribed",
+			flags: "--new-opt-outs --at 2025-03-01 ", remedy: "--timezone UTC",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			addr := startWithPolicy(t, replayPolicy)
+			path := clitest.WriteFile(t, "list.csv", strings.Replace(tt.list, "ID", anna, 1))
+			run := func(command, more string) string {
+				flags := strings.Fields(newsletterFlags + tt.flags + more)
+				return clitest.Ask(t, addr, append([]string{command, path}, flags...)...).Stdout
+			}
+
+			consentOn(t, addr, anna, "2025-03-02T01:00:00Z")
+			run("import", "")
+			if tt.isRetracted {
+				event, _ := clitest.FindEvent(t, addr, anna, "WITHDRAWN")
+				clitest.Must(t, addr, "record", "retract", anna, event, "--reason", "wrong row")
+			} else if tt.flags == "" {
+				resubscribe(t, addr, "newsletter/email", anna)
+			}
+
+			if got := run("import", "--dry-run"); !strings.Contains(got, "no answer would change") {
+				t.Errorf("import --dry-run = %q, want no changes", got)
+			}
+			for _, format := range []string{"", "--format auto "} {
+				if got := run("audit", format+"--only allow --out -"); strings.Contains(got, anna) {
+					t.Errorf("audit %s= %q, want nobody allowed", format, got)
+				}
+			}
+			got := run("audit", "--only allow --out - "+tt.remedy)
+			if !strings.Contains(got, anna) {
+				t.Errorf("audit %s = %q, want the person allowed", tt.remedy, got)
+			}
+		})
+	}
+}
+
 func TestEmptyArray(t *testing.T) {
 	t.Parallel()
 	addr := startWithPolicy(t, interestPolicy)

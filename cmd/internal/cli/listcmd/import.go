@@ -27,8 +27,6 @@ type importFlags struct {
 	undo    string
 	follow  bool
 	typed   commandLine
-
-	oldOptOuts bool
 }
 
 // NewImportCommand returns the import command.
@@ -60,7 +58,8 @@ answers, or if no row was usable. Everything else is recorded first.
 An undated opt-out that repeats an earlier import has no effect. If the person has consented since,
 import fails, because it can't tell whether they have opted out again. Add --old-opt-outs for a full
 export, which repeats earlier opt-outs. Add --new-opt-outs and --at for a list of only those who
-opted out since the last import.
+opted out since the last import. The first import of an undated opt-out always applies, also with
+--old-opt-outs, and also if the person's earlier opt-out was recorded with a time.
 
 With --follow, import reads events from standard input, one JSON object per line, and prints each
 line's position once it is stored. On SIGTERM, it records the lines that it has already read.
@@ -109,9 +108,6 @@ columns. You can map these fields:
 	flags.StringArrayVar(&f.columns, "map", nil,
 		"map a CSV column to a field, as `field=column`; repeatable")
 
-	flags.BoolVar(&f.oldOptOuts, "old-opt-outs", false,
-		"declare that the list is a full export, whose undated opt-outs repeat earlier ones, so "+
-			"that consents given since then remain")
 	flags.BoolVar(&f.dryRun, "dry-run", false,
 		"show which answers the import or --undo would change, without writing")
 	flags.BoolVar(&f.strict, "strict", false,
@@ -136,10 +132,6 @@ func (f *importFlags) setOptions(stdin io.Reader) error {
 	err := f.resolve()
 	if err != nil {
 		return err
-	}
-	if f.oldOptOuts && f.options.NewOptOuts {
-		return cli.UsageErrorf("--old-opt-outs can't be combined with --new-opt-outs: choose the " +
-			"first for a full export, and the second for only the latest opt-outs")
 	}
 
 	options := &f.options

@@ -65,6 +65,34 @@ func TestDroppedPhoneNumberFails(t *testing.T) {
 	wantImport(t, addr, list, newsletterFlags+"--country DE", cli.ExitDone, "")
 }
 
+func TestPlaceholderIsNoPhoneNumber(t *testing.T) {
+	t.Parallel()
+	addr := startWithPolicy(t, replayPolicy)
+	list := func(phone string) string {
+		return "email,phone,notes\nanna@example.com," + phone + ",no advertising\n" +
+			"ben@example.com,+491711234567,\n"
+	}
+	const flags = newsletterFlags + "--all-rows withdrawn"
+
+	for _, phone := range []string{"0", "000-000-0000", "(000) 000 0000", "0.0"} {
+		wantImport(t, addr, list(phone), flags, cli.ExitDone, "")
+	}
+	wantImport(t, addr, list("123"), flags, cli.ExitFailed, "or empty the cell")
+}
+
+// TestOldOptOutsRepeatOnlyUndatedOnes imports a full export after an opt-out that had a date.
+func TestOldOptOutsRepeatOnlyUndatedOnes(t *testing.T) {
+	t.Parallel()
+	addr := startWithPolicy(t, replayPolicy)
+	const anna, list = "anna@example.com", "email\nanna@example.com\n"
+	const dated = "--new-opt-outs --at 2025-01-02T10:00:00Z"
+	wantImport(t, addr, list, leftFlags+dated, cli.ExitDone, "")
+	consentOn(t, addr, anna, "2025-02-01T12:00:00Z")
+
+	wantImport(t, addr, list, leftFlags+"--old-opt-outs", cli.ExitDone, "")
+	wantDecision(t, addr, anna, "newsletter/email", "WITHDRAWN")
+}
+
 func TestSupersededNewOptOutNeedsZone(t *testing.T) {
 	t.Parallel()
 	addr := startWithPolicy(t, replayPolicy)
@@ -75,6 +103,14 @@ func TestSupersededNewOptOutNeedsZone(t *testing.T) {
 
 	wantImport(t, addr, list, flags, cli.ExitFailed, "add --timezone")
 	wantImport(t, addr, "email\nben@example.com\n", flags, cli.ExitDone, "")
+
+	const cara = "email\ncara@example.com\n"
+	consentOn(t, addr, "cara@example.com", "2025-03-02T01:00:00Z")
+	flags = leftFlags + "--new-opt-outs --at 2025-03-01"
+	wantImport(t, addr, cara, flags, cli.ExitFailed, "add --timezone")
+	wantImport(t, addr, cara, flags+" --timezone America/New_York", cli.ExitDone, "")
+	wantDecision(t, addr, "cara@example.com", "newsletter/email", "WITHDRAWN")
+
 	wantImport(t, addr, "email\nanna@example.com\n", leftFlags+"--new-opt-outs --at "+
 		"2025-01-02T10:00:00Z", cli.ExitDone, "")
 }
@@ -124,4 +160,27 @@ func TestOtherEncoding(t *testing.T) {
 			wantDecision(t, addr, lukasz, "newsletter/email", "WITHDRAWN")
 		})
 	}
+}
+
+// TestEncodingRemedyMisreadsNoID adds the advised flag, although it is wrong for these inputs.
+func TestEncodingRemedyMisreadsNoID(t *testing.T) {
+	t.Parallel()
+	addr := startWithPolicy(t, replayPolicy)
+	const flag = "--encoding windows-1252 "
+
+	mixed := "email\nmüller@example.com\nj\xf6rg@example.com\n"
+	wantImport(t, addr, mixed, flag+leftFlags, cli.ExitFailed, "line 2 isn't windows-1252")
+
+	polish := "email\n\xb3ukasz@example.com\nben@example.com\n"
+	for _, more := range []string{"", "--column email", "--map subject=email"} {
+		wantImport(t, addr, polish, flag+leftFlags+more, cli.ExitFailed, "the file's encoding")
+	}
+	wantDecision(t, addr, "ukasz@example.com", "newsletter/email", "NO_CONSENT")
+
+	stream := withdrawalLine(1, "anna", "") + withdrawalLine(2, "müller", "")
+	got := wantImport(t, addr, stream, flag+"--follow", cli.ExitFailed, "stream's encoding")
+	if strings.Contains(got.Stderr, "line 3") {
+		t.Errorf("import --follow printed %q, want no error about line 3", got.Stderr)
+	}
+	wantDecision(t, addr, "mÃ¼ller", "newsletter/email", "NO_CONSENT")
 }

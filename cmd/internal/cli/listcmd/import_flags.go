@@ -22,6 +22,7 @@ type listFlags struct {
 	options       lists.Options // bound to the flags
 	at            timeflag.Instant
 	times         timeflag.TimeParser
+	oldOptOuts    bool
 	answers       string   // path of the answers file
 	readsSeveral  bool     // the command supports one pass per id column
 	otherContacts []string // id columns that remain to be imported
@@ -51,6 +52,9 @@ func (f *listFlags) add(flags *pflag.FlagSet) {
 	flags.BoolVar(&o.NewOptOuts, "new-opt-outs", false,
 		"treat undated opt-outs as made at --at, so that they override earlier consents; only for "+
 			"a list of those who opted out since the last import, never for a full export")
+	flags.BoolVar(&f.oldOptOuts, "old-opt-outs", false,
+		"declare that the list is a full export, so that an undated opt-out which was imported "+
+			"before without a date isn't taken for a new one")
 	flags.Func("method", "consent collection `method` for rows that don't have one: "+
 		strings.Join(cli.EnumNames(consentv1.Method(0).Descriptor()), ", ")+
 		"; with bought_list, only the list's opt-outs apply, including to your own subscribers",
@@ -113,6 +117,10 @@ func (f *listFlags) resolve() error {
 	if f.options.NewConsents && f.at.IsZero() {
 		return cli.UsageErrorf("--new-consents requires --at with the day on which the consents " +
 			"were given")
+	}
+	if f.oldOptOuts && f.options.NewOptOuts {
+		return cli.UsageErrorf("--old-opt-outs can't be combined with --new-opt-outs: choose the " +
+			"first for a full export, and the second for only the latest opt-outs")
 	}
 	f.times.SetRowTimes(&f.options, f.at)
 

@@ -82,7 +82,7 @@ func (i *importRun) ignoredOptOuts() error {
 	}
 
 	// In a zone west of UTC, these opt-outs may be later than the consents that supersede them.
-	mayBeMisdated := i.flags.options.NewOptOuts && i.flags.times.LacksZone(i.flags.at)
+	mayBeMisdated := i.flags.options.NewOptOuts && i.flags.times.AssumesUTC(i.flags.at)
 	if mayBeMisdated && out.Superseded > 0 {
 		causes = append(causes, fmt.Errorf("newer events supersede %s, but --at has no time zone, "+
 			"and was read as UTC: add --timezone, and import the list again",

@@ -90,6 +90,12 @@ func (r *TimeParser) LacksZone(i Instant) bool {
 	return err == nil && !t.HasZone && !t.IsDate && r.zone.Location == nil
 }
 
+// AssumesUTC reports whether a flag is a date or a time, and neither it nor --timezone has a zone.
+func (r *TimeParser) AssumesUTC(i Instant) bool {
+	t, err := lists.ParseTime(i.text, nil)
+	return err == nil && !t.HasZone && r.zone.Location == nil
+}
+
 // RequireZone returns a usage error if the value of --at lacks a zone. An event that allows needs
 // its exact time: a later one could override an opt-out, and an earlier one falsifies the proof.
 func (r *TimeParser) RequireZone(at Instant) error {
@@ -168,6 +174,19 @@ func (r *TimeParser) SetRowTimes(o *lists.Options, at Instant) {
 			r.notes[0] += `, and for an opt-out the end of that day`
 		}
 	}
+}
+
+// PostponeOptOuts gives the rows' opt-outs the latest time that --at can mean in any zone. Call it
+// after SetRowTimes.
+func (r *TimeParser) PostponeOptOuts(o *lists.Options, at Instant) {
+	if !r.AssumesUTC(at) {
+		return
+	}
+
+	t, _ := lists.ParseTime(at.text, lastZone) // validated by Set
+	o.AtLatest = t.Latest
+	r.notes, r.isZoneUnused = nil, true
+	r.note("for an opt-out, --at "+cli.Quoted(at.text), t.Latest, false, EarliestTime)
 }
 
 // Report prints how any times without a zone were interpreted.
