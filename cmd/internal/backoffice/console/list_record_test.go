@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -499,9 +500,10 @@ func TestImportOutlivesItsSession(t *testing.T) {
 	}
 	address := newServer(t, callers.Fixed(known))
 	began, goOn := make(chan struct{}), make(chan struct{})
+	var isPreviewed atomic.Bool // the preview's dry run isn't held
 	hold := func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string,
 		streamer grpc.Streamer, o ...grpc.CallOption) (grpc.ClientStream, error) {
-		if method == consentv1.RecordService_ImportEvents_FullMethodName {
+		if method == consentv1.RecordService_ImportEvents_FullMethodName && isPreviewed.Load() {
 			close(began)
 			<-goOn
 		}
@@ -517,6 +519,7 @@ func TestImportOutlivesItsSession(t *testing.T) {
 	signIn()
 	page := b.uploadAll([2]string{"list.csv", "E-Mail;nicht anschreiben\nanna@example.org;x\n"})
 	preview := b.result(b.get(page.path+"/refusals", http.StatusOK))
+	isPreviewed.Store(true)
 	running := b.post(preview.path, http.StatusOK, preview.fields())
 	<-began
 	for id := range maps.Clone(b.console.sessions.open) {

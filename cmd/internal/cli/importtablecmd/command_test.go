@@ -354,7 +354,7 @@ func TestTimeColumnsCombine(t *testing.T) {
 		"--chosen-at": "ALLOW", "--updated-at": "WITHDRAWN",
 	} {
 		addr := startServer(t, policy)
-		flags := "--answer ads,picks --timezone UTC " + flag + " at"
+		flags := "--answer ads,picks --value =none --timezone UTC " + flag + " at"
 		complete := flags + " --revoked-at left --revoked-at deleted --expires-at until"
 
 		// Importing again with the extra time columns corrects an import that omitted them.

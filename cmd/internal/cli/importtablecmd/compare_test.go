@@ -241,7 +241,7 @@ func recordStates(t *testing.T, addr, permission string) (ids []string) {
 func TestCompareReport(t *testing.T) {
 	t.Parallel()
 	addr := startServer(t, policy)
-	const flags = "--answer ads,picks --chosen-at at"
+	const flags = "--answer ads,picks --chosen-at at --value =none"
 	rows := []string{"id,ads,picks,at", "old,t,," + monthsAgo(20), "cleared,t,," + monthsAgo(1)}
 	clitest.Must(t, addr, command(writeTable(t, rows...), flags)...)
 

@@ -48,7 +48,9 @@ type layout func(t *rapid.T, id func(person int) string) ([]click, export)
 // purpose. Duplicate times are likely.
 func drawTime(t *rapid.T) time.Time {
 	months := rapid.SampledFrom([]int{1, 2, 7, 12, 15, 20, 40}).Draw(t, "months")
-	return time.Now().Truncate(24*time.Hour).AddDate(0, -months, 0).
+
+	// A direct write would take midnight for a date without a time.
+	return time.Now().Truncate(24*time.Hour).AddDate(0, -months, 0).Add(time.Hour).
 		Add(time.Duration(rapid.IntRange(0, 2).Draw(t, "seconds")) * 1250 * time.Millisecond)
 }
 

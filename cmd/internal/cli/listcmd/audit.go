@@ -104,9 +104,8 @@ func (f *auditFlags) setOptions() error {
 	if f.only != "" && f.out == "" {
 		return cli.UsageErrorf("--only requires an output file: add --out FILE.csv")
 	}
-	if slices.Contains(workbookExtensions, f.outExtension()) {
-		return cli.UsageErrorf("--out %s names a workbook, but audit writes CSV: choose a name "+
-			"that ends in .csv", cli.Quoted(f.out))
+	if err := cli.ValidateTextOutput(f.out); err != nil {
+		return err
 	}
 
 	options := &f.options
@@ -142,9 +141,6 @@ func (f *auditFlags) setOptions() error {
 	}
 	return nil
 }
-
-// workbookExtensions are the extensions under which a spreadsheet program expects a workbook.
-var workbookExtensions = []string{".xlsx", ".xlsm", ".xlsb", ".xls", ".ods"}
 
 func (f *auditFlags) outExtension() string { return strings.ToLower(filepath.Ext(f.out)) }
 

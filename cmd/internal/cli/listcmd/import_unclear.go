@@ -394,7 +394,7 @@ func (c *explicitCommand) addAnswers() {
 	default:
 		c.add("--answer", "COLUMN")
 		c.notef("Replace COLUMN with the column of the answers. If true is an opt-out there, add " +
-			"--value true=no --value false=none, in the spelling of your table.")
+			"--value true=no --value false=none.")
 	}
 
 	switch {

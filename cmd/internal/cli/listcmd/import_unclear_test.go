@@ -119,7 +119,7 @@ func TestPrintedCommandImportsTable(t *testing.T) {
 		},
 		"columns named after permissions": {
 			table: "user_id;reco_consent;ads_opt_in;updated_at\nu1;1.0;0.0;DAY 09:00\n" +
-				"u2;;1.0;DAY 09:00\nu3;1.0;1.0;DAY 09:00\n",
+				"u2;NaN;1.0;DAY 09:00\nu3;1.0;1.0;DAY 09:00\n",
 			command: "import-table",
 			want: map[string]string{
 				"u1 reco": "CONSENT", "u1 ads": "WITHDRAWN", "u2 reco": "NO_CONSENT", "u2 ads": "CONSENT",

@@ -105,8 +105,13 @@ func TestLoosenedPolicyFails(t *testing.T) {
 		"events: [" + grant + "], check: {signals: {gpc: true}}, expect: {ads: DENY}",
 		"events: [{kind: GRANTED, scope: {permissions: [offers/sms]}}], expect: {offers/sms: DENY}",
 	}
-	for i, key := range []string{", expires_after: 1y", "gpc: objection,", "double_opt_in: true,"} {
-		wantOutput(t, writeTests(t, strings.Replace(policy, key, "", 1), tests...), cli.ExitDenied,
+	for i, change := range [][2]string{
+		{", expires_after: 1y", ""},
+		{"gpc: objection", "gpc: ignore"},
+		{"double_opt_in: true,", ""},
+	} {
+		loosened := strings.Replace(policy, change[0], change[1], 1)
+		wantOutput(t, writeTests(t, loosened, tests...), cli.ExitDenied,
 			fmt.Sprintf("t.yaml:%d: FAIL: a test", 3+i), "got ALLOW CONSENT, want DENY",
 			"Reason: CONSENT", "2 tests passed, 1 failed")
 	}
