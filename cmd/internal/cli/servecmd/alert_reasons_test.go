@@ -17,6 +17,7 @@ var reasonsWithoutAlert = map[string]string{
 	"ETAG_MISMATCH":            "only policy changes return it",
 	"INVALID_POLICY":           "only policy changes return it",
 	"MEMBERSHIP":               "only membership changes return it",
+	"NO_EFFECT":                "a form has it only once its opt-outs are recorded",
 	"PAST_UNKNOWN":             "only explanations of the past return it",
 	"SLOW_READER":              "only change streams return it",
 	"UNKNOWN_MEMBER":           "only membership changes return it",
@@ -35,7 +36,7 @@ func TestEveryReasonOfAFailedOptOutAlerts(t *testing.T) {
 		}
 	}
 
-	labels := slices.AppendSeq([]string{"UNCOVERED", "OTHER"}, maps.Keys(consentv1.ErrorReason_value))
+	labels := slices.AppendSeq([]string{"OTHER"}, maps.Keys(consentv1.ErrorReason_value))
 	for _, reason := range labels {
 		isAlerted := slices.Contains(alerted, reason)
 		isExempt := reasonsWithoutAlert[reason] != ""

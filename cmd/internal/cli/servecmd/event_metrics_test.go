@@ -134,7 +134,7 @@ func TestWrittenEventsAreCounted(t *testing.T) {
 	// A link is written for each of its ids.
 	clitest.Must(t, addr, "record", "link", "cleo", "cleo@example.com")
 	clitest.Must(t, addr, "record", "suppress", "cleo@example.com")
-	clitest.Must(t, addr, "record", "unsuppress", "cleo@example.com")
+	clitest.Must(t, addr, "record", "unsuppress", "cleo@example.com", "--proof", "tickets/1")
 	check("a revocation", eventCounts{
 		"linked": 2, "suppressed": 1, "unsuppressed": 1, "revocation": 1,
 	})
