@@ -39,6 +39,10 @@ func NewDeletionDecider(
 		permission: *p, tenant: t, deleteExpired: deleteExpired, now: Instant(now.Earliest),
 	}
 
+	// Checks ignore a confirmation that may be a replay. It may also be real, and the subscriber's
+	// newer data must then stay.
+	d.permission.TrustsRecord = true
+
 	// Checks assume that a purpose without marketing keys may advertise. It may also be a fraud
 	// check, whose data an opt-out of advertising must not delete.
 	if !isAdvertising(p) {

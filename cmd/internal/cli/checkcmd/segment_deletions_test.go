@@ -15,6 +15,7 @@ const deletionPolicy = `purposes:
   reco: {bases: [legitimate_interest, contract], assessment: a, notice_at_collection: true,
     necessary_for_contract: true, direct_marketing: false}
   stats: {bases: [consent], direct_marketing: false, expires_after: 30d}
+  news: {bases: [consent], direct_marketing: true, channels: {email: {double_opt_in: true}}}
 `
 
 const (
@@ -36,6 +37,9 @@ func startWithDeletions(t *testing.T) (addr string) {
 		"link partner partner@x.org", "set partner contract_active=true", "object partner reco",
 		"grant old stats --at 2025-01-01T00:00:00Z" + proof,
 		"withdraw again stats --at 2025-03-03T08:30:00.25Z", "grant again stats" + proof,
+		"grant back news/email --at 2025-01-01T00:00:00Z" + proof,
+		"refuse back news/email --at 2025-03-03T08:30:00Z",
+		"grant back news/email" + proof + "0", "confirm back news/email",
 	} {
 		clitest.Must(t, addr, strings.Fields("record "+event)...)
 	}
@@ -61,6 +65,9 @@ func TestDeletions(t *testing.T) {
 		"new consent": {
 			flags: "stats", rows: "again,\nold,\n",
 			want: "again,2025-03-03T08:30:00.250Z,CONSENT\n",
+		},
+		"confirmation that may be a replay": {
+			flags: "news/email", rows: "back,\n", want: "back,2025-03-03T08:30:00.000Z,CONSENT\n",
 		},
 		"expired": {
 			flags: "stats --delete-expired", rows: "old,\n",
