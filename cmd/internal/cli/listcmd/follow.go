@@ -514,8 +514,8 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 			f.reportLost(line.name(), text, 1)
 		}
 		for _, ignored := range result.GetIgnoredConsents() {
-			f.cli.Messagef("consentd: %s: %s: %s", line.name(), ignored.GetPermission(),
-				ignored.GetMessage())
+			name := cmp.Or(ignored.GetPermission(), "revocation")
+			f.cli.Messagef("consentd: %s: %s: %s", line.name(), name, ignored.GetMessage())
 		}
 		return
 	}
