@@ -1,10 +1,12 @@
 package convert
 
 import (
-	"net/url"
+	"encoding/hex"
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/rules/event"
@@ -26,10 +28,10 @@ func checkAddress(e *event.SubjectEvent) error {
 
 	const problem = "contains the person's email address, which would outlive their erasure: "
 	switch evidence := &e.Event.Evidence; {
-	case addressesIn(evidence.Reference, e) != nil:
+	case hasAddress(evidence.Reference, e):
 		return rpcerror.Invalid("evidence.reference",
 			problem+"use the id of the stored submission, such as forms/8812")
-	case addressesIn(evidence.Source, e) != nil:
+	case hasAddress(evidence.Source, e):
 		return rpcerror.Invalid("evidence.source",
 			problem+"name the form or the system, such as settings")
 	default:
@@ -53,39 +55,76 @@ func removeAddress(e *event.SubjectEvent) {
 	// An invalid consent cancels the consents with its reference. A changed reference would match
 	// none of them, whereas a missing one matches all.
 	evidence, retraction := &e.Event.Evidence, &e.Event.Retraction
-	if e.Event.Kind == event.Granted && addressesIn(evidence.Reference, e) != nil {
+	if e.Event.Kind == event.Granted && hasAddress(evidence.Reference, e) {
 		evidence.Reference = ""
 	}
 
 	for _, text := range [...]*string{&evidence.Reference, &evidence.Source, &retraction.Reason} {
-		for _, address := range addressesIn(*text, e) {
-			anyCase := regexp.MustCompile("(?i)" + regexp.QuoteMeta(address))
-			*text = anyCase.ReplaceAllLiteralString(*text, removedAddress)
-		}
+		*text = withoutAddresses(*text, e)
 	}
 }
 
-// addressesIn returns the spellings in which a text has the email addresses among an event's ids,
-// in lowercase. They may be URL-encoded, as in the unsubscribe link that serves as a proof.
-func addressesIn(text string, e *event.SubjectEvent) (found []string) {
-	if !strings.Contains(text, "@") && !strings.Contains(text, "%40") {
-		return nil
+func hasAddress(text string, e *event.SubjectEvent) bool {
+	return withoutAddresses(text, e) != text
+}
+
+// withoutAddresses replaces the email addresses among an event's ids in a text.
+func withoutAddresses(text string, e *event.SubjectEvent) string {
+	if !strings.ContainsAny(text, "@%") {
+		return text
 	}
-	text = strings.ToLower(text)
 
 	for _, id := range append(slices.Clip(e.Linked), e.Subject) {
 		for _, form := range append(subjectid.OtherForms(id, false), strings.TrimSpace(id)) {
-			if name, domain, _ := strings.Cut(form, "@"); name == "" || domain == "" {
-				continue
-			}
-
-			encodedAt := strings.ReplaceAll(form, "@", "%40")
-			for _, spelling := range [...]string{form, encodedAt, url.QueryEscape(form)} {
-				if spelling = strings.ToLower(spelling); strings.Contains(text, spelling) {
-					found = append(found, spelling)
-				}
+			if name, domain, _ := strings.Cut(form, "@"); name != "" && domain != "" {
+				text = withoutAddress(text, form)
 			}
 		}
 	}
-	return found
+	return text
+}
+
+// withoutAddress replaces an address in any case. Any of its characters may be URL-encoded, as in
+// the unsubscribe link that serves as a proof.
+func withoutAddress(text, address string) string {
+	plain, offsets := unescape(text)
+	address, _ = unescape(address) // it may contain a percent sign itself
+
+	for end := len(plain); end >= len(address); end-- {
+		start := end - len(address)
+		if !strings.EqualFold(plain[start:end], address) {
+			continue
+		}
+
+		// The address an@example.com isn't in jan@example.com.
+		previous, _ := utf8.DecodeLastRuneInString(plain[:start])
+		next, _ := utf8.DecodeRuneInString(plain[end:])
+		replaced := text[:offsets[start]] + removedAddress + text[offsets[end]:]
+		if !isAlphanumeric(previous) && !isAlphanumeric(next) && utf8.ValidString(replaced) {
+			text, end = replaced, start+1
+		}
+	}
+	return text
+}
+
+func isAlphanumeric(r rune) bool { return unicode.IsLetter(r) || unicode.IsDigit(r) }
+
+// escapedByte matches a byte that is URL-encoded once or, as in a redirect's target, several times.
+var escapedByte = regexp.MustCompile(`^%(?:25)*([[:xdigit:]]{2})`)
+
+// unescape decodes the URL-encoded bytes of a text, and keeps all others. offsets has the position
+// in text of each byte of the result, and of its end.
+func unescape(text string) (plain string, offsets []int) {
+	var decoded []byte
+	for i := 0; i < len(text); {
+		offsets = append(offsets, i)
+		if match := escapedByte.FindStringSubmatch(text[i:]); match != nil {
+			decoded, _ = hex.AppendDecode(decoded, []byte(match[1])) // the digits are valid
+			i += len(match[0])
+		} else {
+			decoded = append(decoded, text[i])
+			i++
+		}
+	}
+	return string(decoded), append(offsets, len(text))
 }

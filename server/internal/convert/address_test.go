@@ -3,6 +3,7 @@ package convert
 import (
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/consentd/consentd/internal/rules/event"
 )
@@ -15,6 +16,13 @@ func TestAddressInEvidence(t *testing.T) {
 		{"id in its own case", "Anna@example.com", "forms/anna@example.com", "forms/***"},
 		{"encoded", "anna+x@example.com", "/stop?to=anna%2Bx%40example.com", "/stop?to=***"},
 		{"partly encoded", "anna+x@example.com", "/stop/anna+x%40example.com", "/stop/***"},
+		{"encoded name", "bo+y@example.com", "?e=bo%2By@example.com&a=%20", "?e=***&a=%20"},
+		{"encoded letter", "jü@example.com", "?e=J%C3%9C@example.com", "?e=***"},
+		{"encoded twice", "li@example.com", "?to=%3Fe%3Dli%2540example.com", "?to=%3Fe%3D***"},
+		{"percent sign", "a%bc@example.com", "100%/a%25bc@example.com", "100%/***"},
+		{"longer name", "an@example.com", "forms/jan@example.com", "forms/jan@example.com"},
+		{"longer domain", "info@shop.de", "to info@shop.dev", "to info@shop.dev"},
+		{"file name", "an@example.com", "scan_an@example.com.pdf", "scan_***.pdf"},
 		{"Punycode", "info@bücher.example", "to/info@xn--bcher-kva.example", "to/***"},
 		{"embedded id", "mailto:anna@example.com", "forms/anna@example.com", "forms/***"},
 		{"another address", "anna@example.com", "desk@example.com", "desk@example.com"},
@@ -59,4 +67,18 @@ func TestInvalidConsentLosesItsReference(t *testing.T) {
 	if got := e.Event.Evidence.Reference; err != nil || got != "" {
 		t.Errorf("reference = %q with error %v, want neither", got, err)
 	}
+}
+
+// Removing an address must leave the text valid, or an opt-out would be rejected.
+func FuzzWithoutAddress(f *testing.F) {
+	f.Add("?e=", "%C3%BC%")
+	f.Add("bo%2By%2540example.com", "%25")
+	f.Fuzz(func(t *testing.T, prefix, suffix string) {
+		text := prefix + "/bo%2By@example.com/" + suffix
+		got := withoutAddress(text, "bo+y@example.com")
+		isValid := len(got) < len(text) && utf8.ValidString(got) && strings.Contains(got, "/***/")
+		if utf8.ValidString(text) && !isValid {
+			t.Errorf("withoutAddress(%q) = %q, want a valid text without the address", text, got)
+		}
+	})
 }
