@@ -16,7 +16,9 @@ def event(kind): {
     undated: (kind == "GRANTED" and .event.undated == true),
     scope: {permissions: ["newsletter/email"]},
     evidence: {
-      notice_version: 1, method: "WEB_FORM", source: "shop", reference: "events/\(.position)"
+      notice_version: 1, method: "WEB_FORM", source: "shop",
+      # Positions repeat after a rotation, and a new consent needs a new reference.
+      reference: "events/\(.position)/\(.event.at)"
     }
   }
 };

@@ -49,6 +49,14 @@ func TestFileRecipeAfterRotation(t *testing.T) {
 	s.run("rm position")
 	s.follow()
 	s.want("WITHDRAWN", "customer-1")
+
+	// The new consent has the position of the first one.
+	s.kill()
+	s.run("mv events.ndjson old.ndjson && rm position")
+	s.log = &fileLog{path: filepath.Join(s.folder, "events.ndjson")}
+	s.set(true, 1)
+	s.follow()
+	s.want("ALLOW", "customer-1")
 }
 
 // TestFileRecipeWithEmptyLine starts the recipe before the file exists.
