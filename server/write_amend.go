@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"reflect"
@@ -33,15 +34,17 @@ type amender struct {
 	// isSignal limits the search for replays to erased consents. Package adsignal finds the others.
 	isSignal bool
 
-	batch     batchIndex
-	retracted map[string]*retractedHistory // by subject
-	buf       rules.Buffer
+	people     batchPeople
+	batch      map[string]*referenceHistory // by person, for the events of the write
+	references map[string]*referenceHistory // by person, for the recorded events
+	retracted  map[string]*retractedHistory // by subject
+	buf        rules.Buffer
 }
 
 // amendment is the result of amending a write's events.
 type amendment struct {
 	events []event.SubjectEvent
-	// doubts lists the consents that may turn out to be ignored: see ignoredConsents.
+	// doubts lists the events that may turn out to be ignored: see ignoredConsents.
 	doubts []doubt
 }
 
@@ -55,6 +58,7 @@ func (a *amender) amend(ctx context.Context, events []event.SubjectEvent) amendm
 
 	// A follower may lack an opt-out that is already acknowledged. Catching up takes a round trip
 	// to the leader, so it is done only if that may change an event.
+	a.people = peopleOf(events)
 	dependsOnLatest := func(e event.SubjectEvent) bool { return a.dependsOnLatest(ctx, &e) }
 	mayLag := false
 	if !t.newest && slices.ContainsFunc(events, dependsOnLatest) {
@@ -66,29 +70,58 @@ func (a *amender) amend(ctx context.Context, events []event.SubjectEvent) amendm
 		return result
 	}
 
-	a.batch = indexBatch(events)
+	a.batch = indexBatch(events, a.people)
 	for i := range result.events {
 		e := &result.events[i]
 		if !mayBeAmended(&e.Event) {
 			continue
 		}
 
-		record, err := t.shared.State.Record(ctx, t.tenant, e.Subject, &a.buf)
+		var doubts []doubt
+		record, err := a.recordOf(ctx, e.Subject)
 		switch {
 		case e.Event.IsDenial():
 			a.renewIfRetracted(ctx, e, record)
 		case e.Event.Kind == event.Granted:
-			doubts := a.amendConsent(e, record, mayLag || err != nil)
-			for _, d := range doubts {
-				d.event = i
-				result.doubts = append(result.doubts, d)
-			}
+			doubts = a.amendConsent(ctx, e, record, mayLag || err != nil)
+		case e.Event.Kind != event.AttributesSet:
+			doubts = a.stampIfEnded(ctx, e, record, mayLag || err != nil)
 		case record.PrecedesErasure(&e.Event):
 			// The fold takes no undated event for a new order.
 			e.Event.Undated, e.Event.Stamped = true, false
 		}
+
+		for _, d := range doubts {
+			d.event = i
+			result.doubts = append(result.doubts, d)
+		}
 	}
 	return result
+}
+
+// recordOf returns a subject's record as it will be once the write's links apply. It is valid until
+// the next call.
+func (a *amender) recordOf(ctx context.Context, subject string) (rules.Record, error) {
+	t := a.target
+	group := a.people[subject]
+	if group == nil {
+		return t.shared.State.Record(ctx, t.tenant, subject, &a.buf)
+	}
+
+	if !group.isRead {
+		var shared rules.Record
+		for _, id := range group.ids {
+			record, err := t.shared.State.Record(ctx, t.tenant, id, &a.buf)
+			if err != nil {
+				return nil, err
+			}
+			shared = shared.WithLinked(record, t.tenant)
+		}
+		group.shared, group.isRead = shared, true
+	}
+
+	own, err := t.shared.State.Record(ctx, t.tenant, subject, &a.buf)
+	return own.WithLinked(group.shared, t.tenant), err
 }
 
 // mayBeAmended reports whether the event is of a kind that its subject's record may change.
@@ -100,6 +133,8 @@ func mayBeAmended(e *event.Event) bool {
 		return e.OccurredAt != 0 && !e.Undated && e.IsSafeToRetry()
 	case e.Kind == event.AttributesSet:
 		return e.Attributes.LastSale != nil && (e.OccurredAt == 0 || e.Stamped)
+	case isKnownByReference(e):
+		return e.OccurredAt != 0 && !e.LacksTime() // the fold recognizes the others
 	default:
 		return e.Kind == event.Granted && !e.Undated
 	}
@@ -113,7 +148,9 @@ func (a *amender) dependsOnLatest(ctx context.Context, e *event.SubjectEvent) bo
 		return false
 	}
 	isFromSync := !ev.IsDenial() && ev.OccurredAt < a.target.now-event.MaxClockSkew
-	if ev.OccurredAt == 0 || ev.Kind == event.AttributesSet || isFromSync {
+	isConsentOrBlocking := ev.Kind == event.Granted || ev.IsDenial()
+	isBeingLinked := !ev.IsDenial() && a.people[e.Subject] != nil
+	if ev.OccurredAt == 0 || !isConsentOrBlocking || isFromSync || isBeingLinked {
 		return true
 	}
 
@@ -132,66 +169,182 @@ func (a *amender) dependsOnLatest(ctx context.Context, e *event.SubjectEvent) bo
 
 // amendConsent keeps a consent that may be older than an opt-out from overriding it. If mayLag is
 // set, the record may lack that opt-out.
-func (a *amender) amendConsent(e *event.SubjectEvent, r rules.Record, mayLag bool) []doubt {
+func (a *amender) amendConsent(
+	ctx context.Context, e *event.SubjectEvent, r rules.Record, mayLag bool,
+) []doubt {
 	ev, t := &e.Event, a.target
-	hasTime := ev.OccurredAt != 0
-	lacksEvidence := ev.Evidence.Reference == "" && (!hasTime || ev.Stamped)
+	sentAt := ev.OccurredAt
+	hasTime := sentAt != 0
+	before := ev.Clamped(event.MaxTime).OccurredAt - 1
+	lacksOwnTime := !hasTime || ev.Stamped
+	lacksEvidence := ev.Evidence.Reference == "" && lacksOwnTime
 
 	var doubts []doubt
+	var formerAt consent.Time // the fold compares nothing across a permission's names
 	for _, name := range ev.Scope.Permissions {
 		p := t.tenant.Policy.Permission(name)
 		if p == nil { // the policy has just changed
 			continue
 		}
+		suspect := func(cause doubtCause) {
+			doubts = append(doubts, doubt{permission: name, cause: cause, sentAt: sentAt})
+		}
 
-		if a.resendsEnded(e, p, r, mayLag) {
+		until := min(a.endedAt(e.Subject, p, r, before, mayLag), before)
+		originalAt := a.submittedUnderFormerName(ctx, e, p, r, until)
+		formerAt = cmp.Or(formerAt, originalAt)
+		if a.mayHaveSubmitted(e, p, r, until) || originalAt != 0 {
 			ev.Stamped = hasTime // the store stamps the others
-			doubts = append(doubts, doubt{permission: name, isEnded: true})
+			suspect(hasEndedReference)
 		}
 
 		// Without a time, the consent may have waited in a retry loop while the person opted out.
 		if (!hasTime || lacksEvidence) && (mayLag || a.hasOptedOut(e.Subject, p, r)) {
 			ev.Undated = ev.Undated || !lacksEvidence // the fold ignores the others by itself
-			doubts = append(doubts, doubt{permission: name})
+			formerAt = cmp.Or(formerAt, a.blockedUnderFormerName(p, r))
+			suspect(lacksTime)
+		} else if lacksOwnTime && until != 0 {
+			suspect(repeatsWithoutTime)
 		}
 	}
 
-	// Dated on arrival, a write that waits for a leader would override the opt-outs that pass it.
-	if !hasTime && !ev.Undated && a.generatedAt > r.Newest() {
+	switch {
+	case formerAt != 0:
+		ev.OccurredAt, ev.Stamped = formerAt, !ev.Undated
+	case !hasTime && !ev.Undated && a.generatedAt > r.Newest():
+		// Dated on arrival, a write that waits for a leader would override opt-outs that pass it.
 		ev.OccurredAt, ev.Stamped = a.generatedAt, true
 	}
 	return doubts
 }
 
-// resendsEnded reports whether a consent may repeat the reference of an earlier consent that a
-// blocking event has ended. Either may be in the record, or in the same write.
-func (a *amender) resendsEnded(
-	e *event.SubjectEvent, p *policy.Permission, r rules.Record, mayLag bool,
-) bool {
-	before := e.Event.Clamped(event.MaxTime).OccurredAt - 1
-
-	var endedAt consent.Time
+// endedAt returns the time up to which blocking events may have ended a subject's consents to p.
+// They may be in the record or, up to the given time, in the same write.
+func (a *amender) endedAt(
+	subject string, p *policy.Permission, r rules.Record, until consent.Time, mayLag bool,
+) consent.Time {
 	switch {
 	case a.isSignal:
-		endedAt = r.LastErasure()
+		return r.LastErasure()
 	case mayLag:
-		endedAt = before
+		return until
 	default:
-		endedAt = max(r.BlockedAt(p.ID, a.target.tenant.Names),
-			a.batch.blockedAt(e.Subject, p.Name, before))
+		return max(r.BlockedAt(p, a.target.tenant.Names),
+			a.inBatch(subject).blockedAt(p.Name, until))
 	}
-	until := min(endedAt, before)
+}
 
+// mayHaveSubmitted reports whether the record or the write may have a consent to p with e's
+// reference, at or before until.
+func (a *amender) mayHaveSubmitted(
+	e *event.SubjectEvent, p *policy.Permission, r rules.Record, until consent.Time,
+) bool {
 	reference := e.Event.Evidence.Reference
-	firstInBatch := a.batch.submittedAt[submission{e.Subject, p.Name, reference}]
-	isInBatch := firstInBatch != 0 && firstInBatch <= until
-	return isInBatch || r.MayHaveSubmitted(p.ID, reference, until)
+	inBatch := a.inBatch(e.Subject).firstUse(referenceUse{event.Granted, p.Name, reference}, until)
+	return inBatch != 0 || r.MayHaveSubmitted(p.ID, reference, until)
+}
+
+// submittedUnderFormerName returns the time, up to until, of a consent with e's reference under a
+// former name of p, or zero.
+func (a *amender) submittedUnderFormerName(
+	ctx context.Context, e *event.SubjectEvent, p *policy.Permission, r rules.Record,
+	until consent.Time,
+) consent.Time {
+	reference := e.Event.Evidence.Reference
+	for _, former := range p.Former {
+		if a.isSignal || !r.MayHaveSubmitted(former.ID, reference, until) {
+			continue
+		}
+
+		// The history rules out a collision of hashes, unless it is erased or can't be read.
+		hashedUntil := until
+		if history := a.referencesOf(ctx, e.Subject); history != nil {
+			_, name := a.target.tenant.Names.Name(former.ID)
+			use := referenceUse{event.Granted, name, reference}
+			if at := history.firstUse(use, until); at != 0 {
+				return at
+			}
+			hashedUntil = min(until, r.LastErasure())
+		}
+		if at := r.SubmittedAt(former.ID, reference, hashedUntil); at != 0 {
+			return at
+		}
+	}
+	return 0
+}
+
+// blockedUnderFormerName returns the time of p's latest blocking event if that applies only through
+// a former name, and otherwise zero.
+func (a *amender) blockedUnderFormerName(p *policy.Permission, r rules.Record) consent.Time {
+	names := a.target.tenant.Names
+	if at := r.BlockedAt(p, names); at > r.BlockedAt(&policy.Permission{ID: p.ID}, names) {
+		return at
+	}
+	return 0
+}
+
+// stampIfEnded stamps a confirmation or a revocation whose reference was used before a blocking
+// event. The fold then dates it by that first use.
+func (a *amender) stampIfEnded(
+	ctx context.Context, e *event.SubjectEvent, r rules.Record, mayLag bool,
+) (doubts []doubt) {
+	ev, t := &e.Event, a.target
+	if a.isSignal { // package adsignal dates its revocations
+		return nil
+	}
+	before := ev.OccurredAt - 1
+	inBatch := a.inBatch(e.Subject)
+
+	for _, use := range usesOf(ev) {
+		// Most confirmations follow no blocking event, and need no history.
+		var until consent.Time
+		if p := t.tenant.Policy.Permission(use.permission); p != nil {
+			if until = min(a.endedAt(e.Subject, p, r, before, mayLag), before); until == 0 {
+				continue
+			}
+		}
+
+		history := a.referencesOf(ctx, e.Subject)
+		if history == nil || mayLag {
+			ev.Stamped = true
+			return nil
+		}
+		if until == 0 {
+			until = max(history.lastBlocking(before), inBatch.lastBlocking(before))
+		}
+		if history.firstUse(use, until) != 0 || inBatch.firstUse(use, until) != 0 {
+			ev.Stamped = true
+			doubts = append(doubts, doubt{permission: use.permission, cause: isEndedReplay})
+		}
+	}
+	return doubts
+}
+
+// referencesOf returns the references in the histories of a person's ids, or nil if they can't be
+// read. It reads each person once.
+func (a *amender) referencesOf(ctx context.Context, subject string) *referenceHistory {
+	person := a.people.of(subject)
+	history, isRead := a.references[person]
+	if isRead {
+		return history
+	}
+
+	ids := []string{subject}
+	if group := a.people[subject]; group != nil {
+		ids = group.ids
+	}
+	history = a.target.readReferences(ctx, ids)
+	if a.references == nil {
+		a.references = map[string]*referenceHistory{}
+	}
+	a.references[person] = history
+	return history
 }
 
 // hasOptedOut reports whether a new consent to p would override an opt-out.
 func (a *amender) hasOptedOut(subject string, p *policy.Permission, r rules.Record) bool {
 	now := a.target.now
-	if a.batch.blockedAt(subject, p.Name, now) != 0 {
+	if a.inBatch(subject).blockedAt(p.Name, now) != 0 {
 		return true
 	}
 
@@ -225,48 +378,13 @@ func (a *amender) renewIfRetracted(ctx context.Context, e *event.SubjectEvent, r
 	}
 }
 
-// submission identifies a subject's consent to one permission on one form.
-type submission struct{ subject, permission, reference string }
-
-// batchIndex holds the dated events of a write, which the records don't include yet. A sync may
-// send a consent, its withdrawal and its replay at once.
-type batchIndex struct {
-	submittedAt map[submission]consent.Time // the earliest time of each consent
-	blocking    map[string][]*event.Event   // by subject
-}
-
-func indexBatch(events []event.SubjectEvent) (index batchIndex) {
-	if len(events) < 2 {
-		return index
+// inBatch returns the references of a person's events in the write, which no record includes yet. A
+// sync may send a consent, its withdrawal and its replay at once.
+func (a *amender) inBatch(subject string) referenceHistory {
+	if history := a.batch[a.people.of(subject)]; history != nil {
+		return *history
 	}
-
-	index = batchIndex{map[submission]consent.Time{}, map[string][]*event.Event{}}
-	for i := range events {
-		subject, ev := events[i].Subject, &events[i].Event
-		switch {
-		case ev.OccurredAt == 0:
-		case ev.IsDenial() && ev.Kind != event.Undeliverable:
-			index.blocking[subject] = append(index.blocking[subject], ev)
-		case ev.Kind == event.Granted && ev.Evidence.Reference != "":
-			for _, name := range ev.Scope.Permissions {
-				key := submission{subject, name, ev.Evidence.Reference}
-				if first := index.submittedAt[key]; first == 0 || ev.OccurredAt < first {
-					index.submittedAt[key] = ev.OccurredAt
-				}
-			}
-		}
-	}
-	return index
-}
-
-// blockedAt returns the time of the latest blocking event for a permission up to until, or zero.
-func (b batchIndex) blockedAt(subject, permission string, until consent.Time) (at consent.Time) {
-	for _, ev := range b.blocking[subject] {
-		if at < ev.OccurredAt && ev.OccurredAt <= until && ev.Covers(permission) {
-			at = ev.OccurredAt
-		}
-	}
-	return at
+	return referenceHistory{}
 }
 
 // findFirstAttempt is for an amended write that failed with consent.ErrRequestReused. If it is a

@@ -2,6 +2,7 @@ package rules
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/consentd/consentd/consent"
@@ -21,22 +22,49 @@ func TestConfirmationAfterOptOut(t *testing.T) {
 	withdrawal := eventOn(event.Withdrawn, 3, email)
 	timed := eventOn(event.Confirmed, 5, email)
 	bare := withoutTime(timed)
+	refusal := eventOn(event.Refused, 3, email)
+	confirmed := eventOn(event.Confirmed, 2, email)
+	byHash := func(e event.Event) event.Event {
+		e.Evidence.Reference, e.Evidence.NoticeHash = "", strings.Repeat("a", 32)
+		return e
+	}
 
 	for name, tt := range map[string]struct {
 		history []event.Event
 		want    bool
 	}{
-		"first sign-up":       {[]event.Event{second, bare}, true},
-		"two sign-ups":        {[]event.Event{first, second, bare}, true},
-		"after a withdrawal":  {[]event.Event{first, withdrawal, second, bare}, false},
-		"after a suppression": {[]event.Event{eventOn(event.Suppressed, 3), second, bare}, false},
-		"with its time":       {[]event.Event{first, withdrawal, second, timed}, true},
+		"first sign-up":        {[]event.Event{second, bare}, true},
+		"two sign-ups":         {[]event.Event{first, second, bare}, true},
+		"after a withdrawal":   {[]event.Event{first, withdrawal, second, bare}, false},
+		"after a suppression":  {[]event.Event{eventOn(event.Suppressed, 3), second, bare}, false},
+		"after a mere refusal": {[]event.Event{refusal, second, bare}, true},
+		"after a refusal that ended a consent": {
+			[]event.Event{first, confirmed, refusal, second, bare}, false},
+		"after a refusal, without references": {
+			[]event.Event{byHash(first), confirmed, refusal, byHash(second), bare}, false},
+		"with its time": {[]event.Event{first, withdrawal, second, timed}, true},
 		"with its reference": {
 			[]event.Event{first, withdrawal, second, withEvidence(bare, second.Evidence)}, true},
 	} {
 		got := Decide(f.permission(t, email), FoldHistory(tt.history, f.c), Question{}, onDay(9))
 		if got.Allowed != tt.want {
 			t.Errorf("%s: Decide() = %v, want Allowed = %t", name, got.Reason, tt.want)
+		}
+	}
+}
+
+func TestRemedyForIgnoredConfirmation(t *testing.T) {
+	f := newFixture(t, `purposes:
+  newsletter: {bases: [consent], direct_marketing: true, double_opt_in: true, channels: {email: }}`)
+	signUp := []event.Event{grantOn(1, email), eventOn(event.Refused, 3, email), grantOn(4, email)}
+	confirmed := append(signUp, withoutTime(eventOn(event.Confirmed, 5, email)))
+
+	for want, history := range map[bool][]event.Event{false: signUp, true: confirmed} {
+		eval := newEvaluation(
+			f.permission(t, email), FoldHistory(history, f.c), Question{}, Instant(onDay(9)))
+		_, advice := eval.remedy(ruleRefused, consent.BasisConsent)
+		if strings.Contains(advice, "sign-up's reference") != want {
+			t.Errorf("remedy() = %q, want advice about the confirmation: %t", advice, want)
 		}
 	}
 }

@@ -531,8 +531,8 @@ var basisRules = [ruleCount]rule{
 		condition: "the policy doesn't say whether this is advertising, and the person objected " +
 			"to advertising or is on the suppression list",
 		source: "Art. 21(2), (3) GDPR",
-		denial: "the person opted out of advertising, and the policy doesn't say whether this " +
-			"purpose is advertising",
+		denial: "the policy doesn't say whether this purpose is advertising, and the person " +
+			"opted out of advertising",
 		remedy: RemedyMendPolicy,
 		advice: "If the purpose isn't advertising, set direct_marketing: false in the policy. " +
 			"Otherwise set direct_marketing: true or profiling_for_marketing: true.",

@@ -47,6 +47,12 @@ func (eval *evaluation) remedy(id ruleID, basis consent.Basis) (Remedy, string) 
 			remedy, advice = special, text
 		}
 	}
+
+	// An opt-out hides the reason UNCONFIRMED, although a confirmation may be all that is missing.
+	if rule.isOptOut && remedy == RemedyDontContact && eval.hasIgnoredSignUp() {
+		advice += " The confirmation of a later sign-up is ignored, because it may be a replay. " +
+			"If it is real, record it again with its time or the sign-up's reference."
+	}
 	if remedy != RemedyUseAnotherChannel {
 		return remedy, advice
 	}
@@ -60,6 +66,13 @@ func (eval *evaluation) remedy(id ruleID, basis consent.Basis) (Remedy, string) 
 		advice += ". Don't send the consent request over this channel"
 	}
 	return remedy, advice + "."
+}
+
+// hasIgnoredSignUp reports whether a consent follows the latest opt-out, and its confirmation is
+// ignored as a possible replay.
+func (eval *evaluation) hasIgnoredSignUp() bool {
+	isLater := eval.isGiven() && eval.consent.Since > eval.facts.latestDenial(eval.permission)
+	return isLater && eval.record.ignoresConfirmation(eval.permission)
 }
 
 // isOptedOut reports whether any opt-out forbids asking the person for consent.

@@ -235,9 +235,26 @@ func (r Record) needsClearConfirmation(p *policy.Permission) bool {
 		return p.ConfirmByReference
 	}
 
-	optedOutAt := max(r.refusedAt(p.ID, p.PurposeID, p.ChannelID), r.SuppressedAt(),
+	optedOutAt := max(r.Mark(MarkWithdrawn, p), r.Mark(MarkInvalidated, p), r.SuppressedAt(),
 		r.LastErasure(), r.Mark(MarkObjectedMarketing, p), r.Mark(MarkObjectedProcessing, p))
-	return optedOutAt != 0
+	return optedOutAt != 0 || (r.Mark(MarkRefused, p) != 0 && !r.isFirstSignUp(p.ID))
+}
+
+// isFirstSignUp reports whether the permission has a consent, and no earlier one has ended. Anna
+// leaves a box unticked, and signs up later. She has no confirmation that could be replayed.
+//
+// A record remembers only the ended consents that had a reference. So it can tell only if the
+// application sends references, as the current consent shows.
+func (r Record) isFirstSignUp(permission event.NameID) bool {
+	first, end := r.grantsOf(permission)
+	hasReference := first < end && r.referenceHashOf(r.grant(end-1))&hashMask != 0
+	return hasReference && r.fact(factSubject, lastSubmissionID(permission)) == 0
+}
+
+// ignoresConfirmation reports whether grantFor omits the confirmation of p's latest consent.
+func (r Record) ignoresConfirmation(p *policy.Permission) bool {
+	first, end := r.grantsOf(p.ID)
+	return first < end && r.grantFor(p, end-1, first) != r.grant(end-1)
 }
 
 // grantNotes packs one grantNote per grant of a permission into a word, which the record stores

@@ -3,6 +3,7 @@ package rules
 import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // This file answers the questions with which the server recognizes a replay before it writes it.
@@ -12,11 +13,21 @@ import (
 // The fold then treats the event like any other without an explicit time. Nothing here is part of
 // a rules version, so stored events keep their meaning.
 
-// BlockedAt returns the time of the latest blocking event that a later consent to the permission
-// may override, or zero.
-func (r Record) BlockedAt(permission event.NameID, names *event.Names) consent.Time {
+// BlockedAt returns the time of the latest blocking event that a later consent to p may override,
+// or zero. It includes the events under p's former names.
+func (r Record) BlockedAt(p *policy.Permission, names *event.Names) consent.Time {
 	f := foldState{record: r, c: FoldContext{Names: names}}
-	return max(f.blockedAt(permission), r.LastErasure())
+	at := max(f.blockedAt(p.ID), r.LastErasure())
+	for _, former := range p.Former {
+		at = max(at, f.blockedAt(former.ID))
+	}
+	return at
+}
+
+// WithLinked returns the record with the blocking events and the references of another id, which a
+// write is about to link with it.
+func (r Record) WithLinked(other Record, t *policy.Tenant) Record {
+	return r.WithDenialsOf(other, t).withSubmissionsOf(other)
 }
 
 // LastErasure returns the time of the latest erasure under this id or a linked one, or zero.
@@ -34,8 +45,17 @@ func (r Record) MayHaveSubmitted(
 	if reference == "" || until == 0 {
 		return false
 	}
-	submittedAt, _ := r.findOriginal(permission, hashOfText(reference), until)
-	return submittedAt != 0 || len(r.submissionTimes()) >= maxSubmissions
+	isFull := len(r.submissionTimes()) >= maxSubmissions
+	return isFull || r.SubmittedAt(permission, reference, until) != 0
+}
+
+// SubmittedAt returns the time, up to until, of a consent whose reference has the same hash, or
+// zero.
+func (r Record) SubmittedAt(
+	permission event.NameID, reference string, until consent.Time,
+) consent.Time {
+	at, _ := r.findOriginal(permission, hashOfText(reference), until)
+	return at
 }
 
 // HasConsentSince reports whether the record has a consent to the permission that was given at or

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 func TestEndedSubmissions(t *testing.T) {
@@ -25,7 +26,7 @@ func TestEndedSubmissions(t *testing.T) {
 		"lifted":           {events{objectionOn(2, event.ObjectionUnclear), liftOn(3)}, false},
 	} {
 		r := FoldHistory(append(tt.later, form), c)
-		blockedAt := r.BlockedAt(permission, c.Names)
+		blockedAt := r.BlockedAt(&policy.Permission{ID: permission}, c.Names)
 		got := r.MayHaveSubmitted(permission, form.Evidence.Reference, blockedAt)
 		if got != tt.isEnded {
 			t.Errorf("%s: MayHaveSubmitted() = %t, want %t", name, got, tt.isEnded)

@@ -19,11 +19,12 @@ type refGrant struct {
 	notice                                                  uint32
 	hasMethod, hasSource, hasReference, explicit, overrides bool
 	// dropped is set permanently once another grant supersedes or evicts this grant.
-	dropped bool
-	unclear bool // the confirmation may refer to another form
-	ended   bool // a Used event referenced this form
-	undated bool // may predate an opt-out
-	uses    int  // uses before the next grant that reference no form
+	dropped  bool
+	unclear  bool // the confirmation may refer to another form
+	ended    bool // a Used event referenced this form
+	undated  bool // may predate an opt-out
+	isOfForm bool // has a reference, not just the hash of a notice
+	uses     int  // uses before the next grant that reference no form
 }
 
 type refFacts struct {
@@ -57,6 +58,7 @@ type refFacts struct {
 	invalid     []consent.Time     // times of grants invalidated by a pre-ticked form
 
 	said           []refFact // oldest first
+	hasEndedForm   bool      // a blocking event has ended a consent with a reference
 	hasGuardiansNo bool      // the history contains a guardian's refusal
 }
 

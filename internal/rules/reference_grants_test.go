@@ -26,7 +26,7 @@ func (c *refCase) effectiveGrant() *refGrant {
 			row = -1
 		}
 		if !g.dropped && row >= furthest {
-			limited := *g
+				limited := *g
 			limited.validFrom, limited.expiresAt = c.limits(i)
 			best, furthest = &limited, row
 		}
@@ -132,7 +132,11 @@ func (c *refCase) isUnderAge(g *refGrant) bool {
 }
 
 func (g *refGrant) confirmed(c *refCase) bool {
-	hasOptedOut := c.hasDenial() || c.times["suppressed"] != 0 || c.times["erased"] != 0 ||
+	left := c.left()
+	isFirst := !c.hasEndedForm && len(left) > 0 && left[len(left)-1].isOfForm
+	hasOptedOut := c.times["withdrawn"] != 0 || c.times["invalidated"] != 0 ||
+		(c.times["refused"] != 0 && !isFirst) ||
+		c.times["suppressed"] != 0 || c.times["erased"] != 0 ||
 		c.times["objected to marketing"] != 0 || c.times["objected to processing"] != 0
 	if g.confirmedAt == 0 || g.unclear && (c.p.ConfirmByReference || hasOptedOut) {
 		return false
@@ -193,7 +197,7 @@ func (f *refFacts) grant(e event.Event) {
 	}
 	g := refGrant{
 		at: e.OccurredAt, validFrom: e.Terms.ValidFrom, expiresAt: e.Terms.ExpiresAt,
-		notice: e.Evidence.NoticeVersion, explicit: e.Terms.Explicit,
+		notice: e.Evidence.NoticeVersion, explicit: e.Terms.Explicit, isOfForm: reference != "",
 		overrides: e.Terms.OverridesRestriction && (reference != "" || !hasNoTime),
 	}
 	f.given[fmt.Sprint(reference, "@", g.at)] = true
@@ -294,6 +298,7 @@ func (f *refFacts) keepEnd(denied consent.Time, stays func(*refGrant) bool) {
 		if stays(g) {
 			continue
 		}
+		f.hasEndedForm = f.hasEndedForm || g.isOfForm
 		limited := *g
 		for _, later := range left[i:] {
 			if later.confirmedAt != 0 {

@@ -120,7 +120,7 @@ type Permission struct {
 
 	// TrustsRecord turns off the doubts about a record that decisions have, but that no rules
 	// version has: those about a confirmation after an opt-out, and about a person with too many
-	// countries. No policy sets it. Code whose result replicas store sets it on a copy.
+	// countries. No policy sets it. Code whose result is stored or deletes data sets it on a copy.
 	TrustsRecord bool
 
 	Prepared Prepared // precomputed by Bind to speed up decisions

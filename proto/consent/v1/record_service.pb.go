@@ -149,7 +149,8 @@ const (
 	// A consent with the same reference precedes an opt-out or another blocking event. A new consent
 	// needs a new reference.
 	IgnoredCause_IGNORED_CAUSE_ENDED_REFERENCE IgnoredCause = 1
-	// The consent has no time, and lacks a request id or a reference too. Send its occurred_at.
+	// The consent has no time, and lacks a request id or a reference too, or repeats such a consent.
+	// Send its occurred_at.
 	IgnoredCause_IGNORED_CAUSE_MISSING_TIME IgnoredCause = 2
 )
 
@@ -1141,7 +1142,8 @@ func (x *LaterConsent) GetGivenAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// IgnoredConsent is a consent that has no effect, because it may be older than an opt-out.
+// IgnoredConsent is a consent that has no effect, because it may be older than an opt-out. It may
+// also be a confirmation or a revocation whose reference has ended. A revocation has no permission.
 type IgnoredConsent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The index of the event in the request or row. For a signal, it is the index in recorded.

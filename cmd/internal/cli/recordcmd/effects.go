@@ -26,9 +26,13 @@ func reportEffects(ctx context.Context, c *cli.Context, w *recordWrite) {
 		return ignored.GetCause() == consentv1.IgnoredCause_IGNORED_CAUSE_ENDED_REFERENCE
 	}
 	if slices.ContainsFunc(w.reply.GetIgnoredConsents(), hasEnded) {
-		c.Messagef("consentd: warning: the consent is ignored, because its --proof was already " +
-			"used before an opt-out or another blocking event. If the person has consented " +
-			"again, record it with a new --proof")
+		noun, advice := "consent", "the person has consented again"
+		if w.events[0].GetKind() != consentv1.EventKind_EVENT_KIND_GRANTED {
+			noun, advice = "event", "it is new"
+		}
+		c.Messagef("consentd: warning: the %s is ignored, because its --proof was already used "+
+			"before an opt-out or another blocking event. If %s, record it with a new --proof",
+			noun, advice)
 		return
 	}
 
