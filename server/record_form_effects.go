@@ -155,7 +155,7 @@ func (f *writtenForm) verifyConsent(index uint32, name string) *ineffectiveChoic
 	}
 	if ignored := f.ignored(index); ignored != nil {
 		text += ": " + ignored.GetMessage()
-	} else if f.written.GetEffects()[index] == consentv1.Effect_EFFECT_SUPERSEDED {
+	} else if !f.mayCheck && f.written.GetEffects()[index] == consentv1.Effect_EFFECT_SUPERSEDED {
 		text += ", because an event that isn't older than submitted_at overrides the consent"
 	}
 	return &ineffectiveChoice{consentv1.ChoiceProblem_CHOICE_PROBLEM_STILL_DENIED, text}

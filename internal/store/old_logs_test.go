@@ -84,7 +84,10 @@ func (l *oldLog) answers(tb testing.TB, s *Store, now consent.Time) (all []oldAn
 		answers := oldAnswers{Events: len(history(tb, s, key))}
 		record := s.Record(key, new(Buffer))
 		for i := range permissions {
-			decision := rules.Decide(&permissions[i], record, question, now)
+			// The recorded answers predate the doubts that checks now have about a record.
+			p := permissions[i]
+			p.TrustsRecord = true
+			decision := rules.Decide(&p, record, question, now)
 			answers.Decisions = append(answers.Decisions, decision)
 		}
 		all = append(all, answers)

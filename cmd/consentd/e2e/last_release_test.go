@@ -19,7 +19,6 @@ import (
 // lastReleaseTree extracts the files of the last release. It skips the test without Git history.
 func lastReleaseTree(t *testing.T) sourceTree {
 	t.Helper()
-	testrace.Skip(t)
 	testlong.SkipUnlessFull(t)
 
 	dir, err := released.Sources(t.Context(), released.Last, t.TempDir())
@@ -35,6 +34,7 @@ func lastReleaseTree(t *testing.T) sourceTree {
 // TestQuickstartsOfLastRelease runs the last release's quickstart in each language, with that
 // release's client and today's server.
 func TestQuickstartsOfLastRelease(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	last := lastReleaseTree(t)
 	for language, runtime := range quickstartRuntimes {
@@ -52,6 +52,7 @@ func TestQuickstartsOfLastRelease(t *testing.T) {
 // TestSDKPageOfLastRelease type-checks the Go snippets of the last release's docs/sdk.md against
 // today's SDK.
 func TestSDKPageOfLastRelease(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	lastReleaseTree(t).checkSDKPage(t)
 }
@@ -59,6 +60,7 @@ func TestSDKPageOfLastRelease(t *testing.T) {
 // TestGoProgramsOfLastRelease compiles the last release's Go examples and documented programs
 // against today's code. They are in a user's module, which can't import internal packages.
 func TestGoProgramsOfLastRelease(t *testing.T) {
+	testrace.Skip(t)
 	t.Parallel()
 	last := lastReleaseTree(t)
 	files := last.goExamples(t)
