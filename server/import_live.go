@@ -125,7 +125,7 @@ func (s *importSession) writeSteps(
 		if err := s.correctClockSkew(ctx, m.target, rows); err != nil {
 			return err
 		}
-		amendRows(ctx, m.target, rows)
+		amendRows(ctx, m, rows)
 		if err := s.writeAll(ctx, m, rows); err != nil {
 			return err
 		}
@@ -134,12 +134,19 @@ func (s *importSession) writeSteps(
 }
 
 // amendRows amends the events of rows as if they were one write: see write_amend.go.
-func amendRows(ctx context.Context, t *writeTenant, rows []importRow) {
+func amendRows(ctx context.Context, m *importMessage, rows []importRow) {
 	var events []event.SubjectEvent
 	for _, row := range rows {
 		events = append(events, row.events...)
 	}
-	amended := (&amender{target: t}).amend(ctx, events)
+
+	// The message's erasures are written last, but may end the references of these rows.
+	for _, row := range m.rows {
+		if row.events[0].Event.Kind == event.Erased {
+			events = append(events, row.events[0])
+		}
+	}
+	amended := (&amender{target: m.target}).amend(ctx, events)
 
 	first, doubts := 0, amended.doubts
 	for r := range rows {

@@ -39,6 +39,7 @@ func TestResentReferences(t *testing.T) {
 	t.Run("revocation", s.resentRevocations)
 	t.Run("confirmation", s.resentConfirmations)
 	t.Run("link in the same write", s.linksInWrite)
+	t.Run("erasure in the same message", s.erasureInMessage)
 	t.Run("request id instead of a time", s.requestIDInsteadOfTime)
 	t.Run("retry of a repeated signal", s.repeatedSignalRetry)
 	t.Run("renamed channel", func(t *testing.T) {
@@ -157,6 +158,24 @@ func (s *syncTarget) linksInWrite(t *testing.T) {
 	s.send(t, events(yesOn("yan", "forms/1", 30), withdrawalOn("yan", 20),
 		linkOf("yan-2", "yan"), yesOn("yan-2", "forms/1", 10)))
 	s.want(t, "yan-2", "ads", false)
+}
+
+// erasureInMessage relies on a stream writing the erasures of a message last.
+func (s *syncTarget) erasureInMessage(t *testing.T) {
+	s.writeEach(t, yesOn("finn", "forms/1", 30))
+	list := []*consentv1.Event{
+		noOn("finn", consentv1.EventKind_EVENT_KIND_ERASED, 20), yesOn("finn", "forms/1", 10),
+	}
+	rows := importRows(1, len(list), func(int) *consentv1.Event { return nil })
+	for i, row := range rows.GetRows().GetRows() {
+		row.Events = list[i : i+1]
+	}
+
+	start := importStart(&consentv1.Import{Live: true})
+	if _, err := importAll(t, &s.next().rig, start, rows); err != nil {
+		t.Fatal(err)
+	}
+	s.want(t, "finn", "ads", false)
 }
 
 func (s *syncTarget) requestIDInsteadOfTime(t *testing.T) {
