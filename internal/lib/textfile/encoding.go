@@ -108,13 +108,11 @@ const invalidByte = 0xff
 func DecodeStream(in io.Reader, name string) io.Reader {
 	fallback := transform.Transformer(transform.Nop)
 	if page := codePageOf(name); page != nil {
-		fallback = &codePageDecoder{page: page}
+		fallback = strictDecoder{&codePageDecoder{page: page}}
 	} else if named := lookup(name); named != unicode.UTF8 {
-		fallback = named.NewDecoder()
+		fallback = strictDecoder{named.NewDecoder()}
 	}
-
-	decoder := strictDecoder{unicode.BOMOverride(fallback)}
-	return transform.NewReader(bufio.NewReaderSize(in, SampleBytes), decoder)
+	return transform.NewReader(bufio.NewReaderSize(in, SampleBytes), unicode.BOMOverride(fallback))
 }
 
 // Decode is like DecodeStream, but the reader fails with an *EncodingError at the first line that
@@ -187,10 +185,6 @@ type strictDecoder struct{ transform.Transformer }
 // Transform implements transform.Transformer.
 func (d strictDecoder) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
 	written, read, err = d.Transformer.Transform(dst, src, atEOF)
-	if isCopy := bytes.HasSuffix(src[:read], dst[:written]); isCopy {
-		return written, read, err
-	}
-
 	for before := range bytes.SplitAfterSeq(dst[:written], []byte("\uFFFD")) {
 		if bytes.HasSuffix(before, []byte("\uFFFD")) {
 			before[len(before)-1] = invalidByte

@@ -38,8 +38,9 @@ func TestDecode(t *testing.T) {
 			name: "remedy after a mark", file: BOM + "id\n\xfc\n", encoding: "cp1252",
 			wantErr: "byte order mark says so: correct",
 		},
-		{name: "lone surrogate", file: "\xff\xfe\n\x00\x00\xd8a\x00", wantErr: "2 isn't UTF-16"},
-		{name: "half a code unit", file: "\xff\xfea\x00b", wantErr: "line 1 isn't UTF-16"},
+		{name: "U+FFFD in UTF-16", file: "\xff\xfe\xfd\xffa\x00", want: "\uFFFDa"},
+		// The readers of tables reject an id with that character.
+		{name: "lone surrogate", file: "\xff\xfe\x00\xd8a\x00", want: "\uFFFDa"},
 		{name: "truncated character", file: "id\n\xc5", wantErr: "line 2 isn't UTF-8"},
 		{name: "UTF-16 without a mark", file: "i\x00d\x00", wantErr: "--encoding utf-16le"},
 		{name: "UTF-32", file: "\xff\xfe\x00\x00i\x00\x00\x00", wantErr: "line 1 isn't UTF-16"},
