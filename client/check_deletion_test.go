@@ -33,9 +33,10 @@ func TestDeletionCovers(t *testing.T) {
 
 // TestAliasGraph compares the aliases of each id with a naive search of the logins.
 func TestAliasGraph(t *testing.T) {
+	const padded = " 16"
 	// The values are the server's match keys.
 	keys := map[string]string{
-		"a": "a", "b": "b", "c": "c", "d": "d", "16": "16", " 16": "16", "16.0": "16",
+		"a": "a", "b": "b", "c": "c", "d": "d", "16": "16", padded: "16", "16.0": "16",
 		"Bo@X.org": "bo@x.org", "BO@x.org": "bo@x.org", "": "", "undefined": "",
 	}
 	keysOf := func(ids []string) (found []string, _ error) {

@@ -400,7 +400,8 @@ func succeedsWithout(method, backendCall string, failure error) bool {
 	case "Watch Changes", "Watch Policy": // the caller may close the stream first
 		return true
 	case "RecordForm View", "RecordForm Write", "RecordForm Record": // everyCall accepts these
-		return errors.Is(failure, apierrors.ErrNoEffect) || errors.Is(failure, apierrors.ErrUncovered)
+		return errors.Is(failure, apierrors.ErrNoEffect) ||
+			errors.Is(failure, apierrors.ErrUncovered)
 	case "RecordSignal Write": // a retry that only repeats recorded events
 		return errors.Is(failure, consent.ErrRequestReused)
 	case "PutPolicy to try Policy": // the tenant has no policy yet

@@ -85,8 +85,10 @@ func (s *recordService) recordForm(
 		events = target.validOptOuts(refusals)
 		isComplete = len(events) == len(refusals)
 
-		// Only a valid opt-out for which the tenant has no room can be missing after another error.
-		if _, isInvalid := errors.AsType[*rpcerror.InvalidError](rejection); !isComplete && !isInvalid {
+		// A valid opt-out is left out only if the tenant has no room for its name. The rejection
+		// may be about a consent instead, and must not hide that.
+		_, isInvalid := errors.AsType[*rpcerror.InvalidError](rejection)
+		if !isComplete && !isInvalid {
 			rejection = consent.ErrTooManyNames
 		}
 		if len(events) == 0 {
@@ -126,7 +128,6 @@ func choiceEvents(
 	}
 	return events
 }
-
 
 // validateForm checks what a form needs beyond valid events. It reports a mistake that loses an
 // opt-out before any other.

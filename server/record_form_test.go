@@ -199,7 +199,8 @@ func TestRecordFormOutcomes(t *testing.T) {
 			name: "future", change: func(f *form) { f.SubmittedAt = ago(-time.Hour) },
 			reason: "FUTURE_TIME", isRecorded: true, isFinal: true,
 		},
-		{name: "full disk", refusal: consent.ErrStorageFull, reason: "STORAGE_FULL", isRecorded: true},
+		{name: "full disk", refusal: consent.ErrStorageFull, reason: "STORAGE_FULL",
+			isRecorded: true},
 		{name: "restore", refusal: consent.ErrRestoring, reason: "RESTORING", isRecorded: true},
 		{name: "role refuse", caller: "refuse", reason: "PERMISSION_DENIED", isRecorded: true},
 		{
@@ -284,7 +285,8 @@ func TestRecordFormDuringAnOutage(t *testing.T) {
 	r.store.refusal = consent.ErrOutcomeUnknown
 
 	outcome, err := r.send(t, "forms", formOf(anna, 0, "-ads", "stats"))
-	if errorReason(err) != "OUTCOME_UNKNOWN" || !proto.Equal(outcome, new(consentv1.RecordFormResponse)) {
+	if errorReason(err) != "OUTCOME_UNKNOWN" ||
+		!proto.Equal(outcome, new(consentv1.RecordFormResponse)) {
 		t.Errorf("RecordForm() = %v, %v, want an empty outcome and OUTCOME_UNKNOWN", outcome, err)
 	}
 }
@@ -309,7 +311,8 @@ func TestRecordFormListsIneffectiveChoices(t *testing.T) {
 			t.Fatalf("RecordForm() = %v, want NO_EFFECT; choices (-want +got):\n%s", err, diff)
 		}
 		if strings.Contains(err.Error(), "denied (") != wantReason {
-			t.Errorf("RecordForm() as %s = %v, want the denial's reason = %t", caller, err, wantReason)
+			t.Errorf("RecordForm() as %s = %v, want the denial's reason = %t", caller, err,
+				wantReason)
 		}
 	}
 }
@@ -462,7 +465,8 @@ func TestFormWithUndecodableProof(t *testing.T) {
 		}
 		reason := reasonOf(t, r.check(t, "anna", "recommendations/web"))
 		if isRefused := reason == consentv1.Reason_REASON_REFUSED; isRefused != tt.isRecorded {
-			t.Errorf("after POST %s, the reason is %s, want refused = %t", sent, reason, tt.isRecorded)
+			t.Errorf("after POST %s, the reason is %s, want refused = %t", sent, reason,
+				tt.isRecorded)
 		}
 	}
 }

@@ -225,6 +225,7 @@ func (s *syncTarget) repeatedSignalRetry(t *testing.T) {
 }
 
 func (s *syncTarget) formerNames(t *testing.T, rename func()) {
+	t.Helper()
 	const granted = consentv1.EventKind_EVENT_KIND_GRANTED
 	const former, current = "newsletter/email", "newsletter/mail"
 	optOuts := []*consentv1.Event{

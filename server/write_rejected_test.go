@@ -47,12 +47,16 @@ func TestRejectedWriteKeepsItsOptOuts(t *testing.T) {
 		reason     string
 		isComplete bool
 	}{
-		{"unknown consent", beside(grant("ben", "raffle")), "record", nil, "UNKNOWN_PERMISSION", true},
+		{"unknown consent", beside(grant("ben", "raffle")), "record", nil, "UNKNOWN_PERMISSION",
+			true},
 		{"invalid consent", beside(grant("", "ads")), "record", nil, invalid, true},
-		{"malformed request id", withID("01ARZ3NDEKTSV4RRFFQ69G5FAV"), "record", nil, invalid, true},
+		{"malformed request id", withID("01ARZ3NDEKTSV4RRFFQ69G5FAV"), "record", nil, invalid,
+			true},
 		{"UUIDv4", withID(uuid.NewString()), "record", nil, invalid, true},
-		{"old request id", withID(agedRequestID(time.Hour)), "record", nil, "REQUEST_ID_EXPIRED", true},
-		{"early request id", withID(agedRequestID(-time.Hour)), "record", nil, "REQUEST_ID_FUTURE", true},
+		{"old request id", withID(agedRequestID(time.Hour)), "record", nil, "REQUEST_ID_EXPIRED",
+			true},
+		{"early request id", withID(agedRequestID(-time.Hour)), "record", nil, "REQUEST_ID_FUTURE",
+			true},
 		{"restore", withID(agedRequestID(0)), "record", consent.ErrRestoring, "RESTORING", true},
 		{"role refuse", withID(agedRequestID(0)), "refuse", nil, "PERMISSION_DENIED", true},
 		{"invalid evidence", func(r *request) {
@@ -60,13 +64,15 @@ func TestRejectedWriteKeepsItsOptOuts(t *testing.T) {
 		}, "record", nil, invalid, true},
 		{"too many ids", func(r *request) {
 			for i := range 2 * maxWriteSubjects {
-				r.Events = append([]*consentv1.Event{withdrawalOf(fmt.Sprint("c-", i), "ads")}, r.Events...)
+				r.Events = append([]*consentv1.Event{withdrawalOf(fmt.Sprint("c-", i), "ads")},
+					r.Events...)
 			}
 		}, "record", nil, invalid, true},
 
 		{"no kind", beside(&consentv1.Event{Subject: "ben"}), "forms", nil, invalid, false},
 		{"malformed opt-out", beside(withdrawalOf("ben", "a b")), "record", nil, invalid, false},
-		{"misspelled opt-out", beside(withdrawalOf("ben", "adds")), "refuse", nil, "PERMISSION_DENIED", false},
+		{"misspelled opt-out", beside(withdrawalOf("ben", "adds")), "refuse", nil,
+			"PERMISSION_DENIED", false},
 		{"erasure without its role", beside(erasure), "forms", nil, "PERMISSION_DENIED", false},
 	}
 
@@ -112,7 +118,8 @@ func TestRejectedWriteErasesNobody(t *testing.T) {
 
 	reason := reasonOf(t, r.check(t, anna, "recommendations/web"))
 	if err == nil || reason != consentv1.Reason_REASON_CONSENT {
-		t.Errorf("WriteEvents() = %v, and then the reason is %s, want an error and CONSENT", err, reason)
+		t.Errorf("WriteEvents() = %v, and then the reason is %s, want an error and CONSENT", err,
+			reason)
 	}
 }
 
@@ -128,7 +135,8 @@ func TestShortDeadlineKeepsOptOuts(t *testing.T) {
 	if errorReason(err) != "DEADLINE_TOO_SHORT" || rpcerror.Metadata(err, "takes") == "" {
 		t.Errorf("WriteEvents() = %v, want DEADLINE_TOO_SHORT with the time that it takes", err)
 	}
-	if got := reasonOf(t, r.check(t, anna, "recommendations/web")); got != consentv1.Reason_REASON_WITHDRAWN {
+	got := reasonOf(t, r.check(t, anna, "recommendations/web"))
+	if got != consentv1.Reason_REASON_WITHDRAWN {
 		t.Errorf("reason = %s, want WITHDRAWN", got)
 	}
 }

@@ -11,10 +11,10 @@ import (
 	"github.com/consentd/consentd/internal/api/backend"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/uuid"
-	"google.golang.org/protobuf/types/known/timestamppb"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 var _ Replica = (*replica)(nil)

@@ -57,7 +57,7 @@ func TestRemedyForIgnoredConfirmation(t *testing.T) {
 	f := newFixture(t, `purposes:
   newsletter: {bases: [consent], direct_marketing: true, double_opt_in: true, channels: {email: }}`)
 	signUp := []event.Event{grantOn(1, email), eventOn(event.Refused, 3, email), grantOn(4, email)}
-	confirmed := append(signUp, withoutTime(eventOn(event.Confirmed, 5, email)))
+	confirmed := append(slices.Clip(signUp), withoutTime(eventOn(event.Confirmed, 5, email)))
 
 	for want, history := range map[bool][]event.Event{false: signUp, true: confirmed} {
 		eval := newEvaluation(

@@ -26,7 +26,7 @@ func (c *refCase) effectiveGrant() *refGrant {
 			row = -1
 		}
 		if !g.dropped && row >= furthest {
-				limited := *g
+			limited := *g
 			limited.validFrom, limited.expiresAt = c.limits(i)
 			best, furthest = &limited, row
 		}

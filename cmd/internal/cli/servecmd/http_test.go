@@ -35,7 +35,8 @@ func TestHTTPDocs(t *testing.T) {
 	command := regexp.MustCompile(`(?m)^    (?:curl|printf)(?:.*[\\|,]\n)*.*$`)
 	commands := command.FindAllString(string(text), -1)
 	wanted := []string{
-		`"decision":"DECISION_`, `"opt_outs_recorded":true`, `"REASON_REFUSED"`, `"effects":["EFFECT_`,
+		`"decision":"DECISION_`, `"opt_outs_recorded":true`, `"REASON_REFUSED"`,
+		`"effects":["EFFECT_`,
 		`"considered":{"also_known_as":1,"tc_string":false,"gpp":false,"gpc":true}`,
 		`"status":{"code":0`,
 	}
