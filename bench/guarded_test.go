@@ -56,14 +56,7 @@ func BenchmarkWrite(b *testing.B) {
 		return err
 	})
 	runCalls(b, "signal", func() error { return sendGPC(newID()) })
-
-	// Skipping the write for a repeated signal reduces latency more than CPU time, so latency is
-	// the better indicator.
-	for name, id := range map[string]func() string{
-		"latency/signal": newID, "latency/repeated-signal": func() string { return "cookie-1" },
-	} {
-		b.Run(name, func(b *testing.B) { repeat(b, func() error { return sendGPC(id()) }) })
-	}
+	runCalls(b, "repeated-signal", func() error { return sendGPC("cookie-1") })
 }
 
 // runCalls benchmarks sequential calls. It reports process CPU time instead of wall time, because a

@@ -135,11 +135,17 @@ func judgeOne(here, before []outcome, c comparison) row {
 		allocsRoom = allocsTolerance
 	}
 
+	// The difference also grows if only the baseline has improved, which is no regression.
+	ownAllocs, ownBytes, _ := allocations(here, c.name)
+	ownAllocsBefore, ownBytesBefore, _ := allocations(before, c.name)
+	moreAllocs := min(r.allocs-r.allocsBefore, ownAllocs-ownAllocsBefore)
+	moreBytes := min(r.bytes-r.bytesBefore, ownBytes-ownBytesBefore)
+
 	switch {
 	case r.verdict == verdictLimit:
-	case areComparable && r.allocs > r.allocsBefore+allocsRoom:
+	case areComparable && moreAllocs > allocsRoom:
 		r.verdict = verdictMore
-	case r.bytes > r.bytesBefore+bytesTolerance+allowedBytesIncrease(before, c.name):
+	case moreBytes > bytesTolerance+allowedBytesIncrease(before, c.name):
 		r.verdict = verdictBytes
 	case r.slowdownFactor > ratioFactor && isSlowerAtBest(here, before, c):
 		r.verdict = verdictSlow

@@ -91,6 +91,19 @@ func TestJudgeFractions(t *testing.T) {
 	}
 }
 
+func TestJudgeIgnoresACheaperBaseline(t *testing.T) {
+	for allocs, want := range map[float64]string{2: verdictFine, 3: verdictMore} {
+		before := turns(2, 1000, 200)
+		before[0][toMap.baseline]["allocs/op"] = 20
+		before[0][toMap.baseline]["B/op"] = 5000
+
+		rows, err := judge(turns(allocs, 1000, 200), before, []comparison{toMap})
+		if err != nil || len(rows) != 1 || rows[0].verdict != want {
+			t.Errorf("judge(%v allocations, previously 2) = %v, %v, want %s", allocs, rows, err, want)
+		}
+	}
+}
+
 // TestJudgeSubtractsBaselineAllocations checks that judge subtracts the baseline's allocations.
 func TestJudgeSubtractsBaselineAllocations(t *testing.T) {
 	here := turns(12, 2000, 200)

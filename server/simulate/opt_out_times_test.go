@@ -241,7 +241,7 @@ func (b biography) extend(r *replica, random dice, ids []string) biography {
 			Revision: b[i].revision, Reason: "wrong person", Author: "service desk",
 		}
 	case sendsGPC, rejectsBanner, acceptsBanner:
-		// A repeated GPC signal is written again only if somebody has consented in between.
+		// The model omits a repeated GPC signal, unless somebody has consented in between.
 		if s.action == sendsGPC && isRepeated {
 			return b
 		}
