@@ -365,8 +365,8 @@ func (out *Output) exitStatus(c *cli.Context) error {
 		switch {
 		case decision.Error == nil:
 			continue
-		case decision.Error.Reason == "UNKNOWN_PERMISSION":
-			// The message has the name, unless that may be a person's id.
+		case strings.Contains(decision.Error.Message, apierrors.SwappedText):
+			// The permission may be a person's id.
 			c.Messagef("consentd: check failed: %s", decision.Error.Message)
 		default:
 			c.Messagef("consentd: check failed for %s: %s", decision.Permission,
