@@ -58,7 +58,9 @@ func (c *Client) CheckDeletion(
 	return func(yield func(Deletion, error) bool) {
 		graph, err := newAliasGraph(customers, func(ids []string) ([]string, error) {
 			response, err := c.askDeletions(ctx, &consentv1.CheckDeletionRequest{
-				Tenant: c.requestTenant, Permission: q.Permission, IdsToMatch: ids,
+				Tenant:     c.requestTenant,
+				Permission: q.Permission,
+				IdsToMatch: ids,
 			})
 			return response.GetMatchKeys(), err
 		})
@@ -68,7 +70,9 @@ func (c *Client) CheckDeletion(
 		}
 
 		request := &consentv1.CheckDeletionRequest{
-			Tenant: c.requestTenant, Permission: q.Permission, DeleteExpired: q.DeleteExpired,
+			Tenant:        c.requestTenant,
+			Permission:    q.Permission,
+			DeleteExpired: q.DeleteExpired,
 		}
 		for rest := graph.ids; len(rest) > 0; rest = rest[len(request.Owners):] {
 			request.Owners = graph.firstOwners(rest)
@@ -80,7 +84,9 @@ func (c *Client) CheckDeletion(
 
 			for i, d := range response.GetDeletions() {
 				deletion := Deletion{
-					Subject: rest[i].text, All: d.GetAll(), Reason: consent.Reason(d.GetReason()),
+					Subject: rest[i].text,
+					All:     d.GetAll(),
+					Reason:  consent.Reason(d.GetReason()),
 				}
 				if d.GetUpTo() != nil {
 					deletion.UpTo = d.GetUpTo().AsTime()

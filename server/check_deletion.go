@@ -154,11 +154,11 @@ func (c *deletionCall) matchKey(ctx context.Context, id string) (string, error) 
 func (c *deletionCall) normalize(
 	ctx context.Context, id string,
 ) (form string, isValid bool, _ error) {
-	form, fault := subjectid.Checkable(id, c.tenant.KeepsCase())
+	form, problem := subjectid.Checkable(id, c.tenant.KeepsCase())
 	switch {
-	case fault != "" && checkcore.IsNobody(id):
+	case problem != "" && checkcore.IsNobody(id):
 		return "", false, nil
-	case fault != "":
+	case problem != "":
 		return id, false, nil
 	case !mayBeMissing(form):
 		return form, true, nil

@@ -9,8 +9,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// errorsOfEveryEntrance returns a function for each call with a subject and a permission. It returns
-// the part of the reply that reports an unknown permission.
+// errorsOfEveryEntrance returns a function for each call with a subject and a permission.
+// It returns the part of the reply that reports an unknown permission.
 func errorsOfEveryEntrance(
 	ctx context.Context, t *testing.T, r *rig,
 ) map[string]func(subject, name string) any {

@@ -285,7 +285,7 @@ func TestOnlyAllowSucceeds(t *testing.T) {
 	}
 }
 
-// TestSwappedArguments checks that the errors of commands, which end up in logs, don't quote the id.
+// TestSwappedArguments checks that errors, which end up in logs, don't quote the id.
 func TestSwappedArguments(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)

@@ -93,7 +93,9 @@ func (l *optOutLookup) ids(yield func(string) bool) {
 			ids = []string{""}
 		}
 		l.pending = append(l.pending, optOutRow{
-			segmentRow: segmentRowOf(&row), ids: ids, isGuessed: l.list.GuessedAliases(&row),
+			segmentRow: segmentRowOf(&row),
+			ids:        ids,
+			isGuessed:  l.list.GuessedAliases(&row),
 		})
 
 		for _, id := range ids {

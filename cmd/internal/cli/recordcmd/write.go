@@ -180,7 +180,8 @@ func reportWrite(ctx context.Context, c *cli.Context, w *recordWrite) error {
 		return cli.SilentExit(cli.ExitUncovered)
 	}
 	isStillRetracted := len(w.reply.GetStillRetracted()) > 0
-	if isStillRetracted || (w.isUncovered() && (denies || w.flags.strict)) {
+	missesPolicy := w.isUncovered() && (denies || w.flags.strict)
+	if isStillRetracted || missesPolicy {
 		return cli.SilentExit(cli.ExitUncovered)
 	}
 	return nil
