@@ -27,6 +27,9 @@ type Receipt struct {
 	// LinkedIDs is the number of linked ids that weren't part of this erasure. Their data remains
 	// unless it was erased separately.
 	LinkedIDs int `json:"linked_ids"`
+	// MayHaveOtherIDs is true if a link names an id that wasn't part of this erasure. That id's
+	// data remains unless it was erased separately.
+	MayHaveOtherIDs bool `json:"may_have_other_ids"`
 	// AgeErased is true if the erasure removed a minor's birth date. The person is treated as an
 	// adult if they consent again.
 	AgeErased bool `json:"age_erased,omitzero"`
@@ -114,15 +117,22 @@ func (t *Tenant) receipts(
 		histories[i] = after[i].events
 	}
 
+	subjects := make([]Subject, len(after))
+	for i, erasure := range r.GetEvents() {
+		subjects[i] = Subject{ID: erasure.GetSubject(), Events: after[i].events}
+	}
+	links := newLinkIndex(subjects)
+
 	now := reply.GetStamp().AsTime()
 	receipts := make([]Receipt, len(before))
 	for i, erasure := range r.GetEvents() {
 		receipts[i] = Receipt{
-			Subject:   erasure.GetSubject(),
-			Erased:    map[string]int{},
-			Kept:      []Kept{},
-			LinkedIDs: otherIDs(histories, linksOf(histories[i])),
-			AgeErased: isChild(before[i].facts, now) && !isChild(after[i].facts, now),
+			Subject:         erasure.GetSubject(),
+			Erased:          map[string]int{},
+			Kept:            []Kept{},
+			LinkedIDs:       otherIDs(histories, linksOf(histories[i])),
+			MayHaveOtherIDs: links.leadsOutside(erasure.GetSubject()),
+			AgeErased:       isChild(before[i].facts, now) && !isChild(after[i].facts, now),
 		}
 		receipts[i].countEvents(before[i].events, after[i].events, p.Policy)
 	}
