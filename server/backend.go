@@ -173,6 +173,9 @@ type Cluster interface {
 	// BackUp writes a consistent copy of the whole state, which includes every write acknowledged
 	// before the call.
 	BackUp(ctx context.Context, w io.Writer) error
+	// KeyWarning returns the remedy if the pseudonym key would be lost with the data directory.
+	// Otherwise it returns an empty string.
+	KeyWarning() string
 	// Restore replaces the whole state with a backup. If the backup is incomplete or corrupt, or r
 	// fails, the state is unchanged.
 	Restore(ctx context.Context, replace bool, r io.Reader) (*consentv1.RestoreResponse, error)

@@ -121,7 +121,7 @@ func TestCommandsOfOperators(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "curl")
 	folder, api := clitest.ShortDir(t), testnet.FreeAddress(t)
-	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"))
+	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), clitest.SeparateKey(t))
 	sidecar := clitest.Plain.Sidecar(t, replica.Addr, "--http-listen", api)
 	local := strings.NewReplacer("127.0.0.1:7434", replica.Ops, "127.0.0.1:7446", api,
 		"unix:///run/consentd-sidecar/consentd.sock", sidecar.Addr,

@@ -50,8 +50,11 @@ func startWithCallers(t *testing.T) (addr string, tokens map[string]string) {
 		t.Fatal(err)
 	}
 	t.Cleanup(file.Close)
-	node, err := cluster.Open(t.Context(),
-		cluster.Options{DataDir: filepath.Join(dir, "data"), MaxStaleness: time.Minute})
+	node, err := cluster.Open(t.Context(), cluster.Options{
+		DataDir:          filepath.Join(dir, "data"),
+		PseudonymKeyFile: filepath.Join(dir, "pseudonym.key"),
+		MaxStaleness:     time.Minute,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package clustercmd
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -20,8 +21,7 @@ import (
 )
 
 func newClusterBackupCommand(c *cli.Context) *cobra.Command {
-	var force bool
-	var stopped offlineFlags
+	b := &backup{c: c}
 	cmd := &cobra.Command{
 		Use:   "backup FILE",
 		Short: "Back up a cluster to a file",
@@ -29,7 +29,9 @@ func newClusterBackupCommand(c *cli.Context) *cobra.Command {
 contains every write that was acknowledged before the command started. It is compressed, written
 to FILE.part, verified, and then renamed to FILE.
 
-The backup doesn't contain the pseudonym key, so keep a copy of the key separately.
+The backup doesn't contain the pseudonym key, so keep a copy of the key separately. While the key
+is in the replica's data directory, the command writes FILE, prints the commands that move the key,
+and exits with 1. With standard output or a pipe, it prints them and exits with 0.
 
 Use --data-dir to back up a stopped replica, which requires its pseudonym key. The output then
 reports which writes may be missing.`,
@@ -38,37 +40,34 @@ reports which writes may be missing.`,
   consentd cluster backup - | age -r "$RECIPIENT" > consentd.backup.age`,
 		Args: cli.ExactArgs(1, "expected one output file, or - for standard output"),
 		RunE: c.WrapRun(func(cmd *cobra.Command, args []string) error {
-			ctx, path := cmd.Context(), args[0]
-			write := func(w io.Writer) error { // writes the uncompressed backup
-				if stopped.dataDir == "" {
-					return receiveBackup(ctx, c, w)
-				}
-				state, err := stopped.backUp(ctx, c, w)
-				if err == nil {
-					c.Messagef("%s", lastStateText(&state))
-				}
-				return err
-			}
-			if path == "-" {
-				return backUpToStream(c.Stdout, "standard output", write)
-			}
-			return backUpToPath(ctx, c, path, force, write)
+			return b.run(cmd.Context(), args[0])
 		}),
 	}
-	stopped.add(cmd, "back up the stopped replica in `DIR` instead of a running one")
-	cmd.Flags().BoolVar(&force, "force", false, "overwrite an existing file")
+	b.stopped.add(cmd, "back up the stopped replica in `DIR` instead of a running one")
+	cmd.Flags().BoolVar(&b.force, "force", false, "overwrite an existing file")
 	return cmd
 }
 
-// backUpToPath writes a backup to a file, a device or a pipe.
-func backUpToPath(
-	ctx context.Context, c *cli.Context, path string, force bool, write func(io.Writer) error,
-) error {
+// backup is one run of the backup command.
+type backup struct {
+	c       *cli.Context
+	stopped offlineFlags
+	force   bool
+
+	keyWarning string // set by write if the replica's key is in its data directory
+}
+
+// run writes a backup to standard output, a file, a device or a pipe.
+func (b *backup) run(ctx context.Context, path string) error {
+	if path == "-" {
+		return b.toStream(ctx, b.c.Stdout, "standard output")
+	}
+
 	target, err := cli.ResolveOutput(path)
 	if err != nil {
 		return err
 	}
-	if target.HoldsData() && !force {
+	if target.HoldsData() && !b.force {
 		return cli.UsageErrorf(
 			"%s already exists: choose another name, or overwrite it with --force", path,
 		)
@@ -79,28 +78,64 @@ func backUpToPath(
 		if err != nil {
 			return err
 		}
-		return errors.Join(backUpToStream(stream, path, write), stream.Close())
+		return errors.Join(b.toStream(ctx, stream, path), stream.Close())
 	}
 
-	part := target.Path + ".part"
+	info, err := b.toFile(ctx, target.Path)
+	if err != nil {
+		return err
+	}
+	if err := printBackup(b.c, path, info); err != nil {
+		return err
+	}
+	if b.keyWarning != "" {
+		return fmt.Errorf("wrote %s, but %s", path, b.keyWarning)
+	}
+	return nil
+}
+
+// toFile writes a backup to a temporary file, verifies it, and renames it to path.
+func (b *backup) toFile(ctx context.Context, path string) (*cluster.BackupInfo, error) {
+	part := path + ".part"
 	// Don't overwrite an existing .part file. It may belong to the user or to a concurrent backup.
 	if _, err := os.Lstat(part); err == nil {
-		part = target.Path + "." + rand.Text() + ".part"
+		part = path + "." + rand.Text() + ".part"
 	}
 
-	progress := c.NewProgress()
-	info, err := cluster.WriteBackupFile(ctx, target.Path, part, func(w io.Writer) error {
-		if err := write(w); err != nil {
+	progress := b.c.NewProgress()
+	defer progress.Clear()
+	return cluster.WriteBackupFile(ctx, path, part, func(w io.Writer) error {
+		if err := b.write(ctx, w); err != nil {
 			return err
 		}
 		progress.Wait("verifying the file")
 		return nil
 	})
-	progress.Clear()
+}
+
+// toStream only warns of a key in the data directory, because a pipeline discards the output of a
+// command that fails.
+func (b *backup) toStream(ctx context.Context, to io.Writer, name string) error {
+	err := backUpToStream(to, name, func(w io.Writer) error { return b.write(ctx, w) })
+	if err == nil && b.keyWarning != "" {
+		b.c.Messagef("warning: %s", b.keyWarning)
+	}
+	return err
+}
+
+// write writes the uncompressed backup.
+func (b *backup) write(ctx context.Context, w io.Writer) error {
+	if b.stopped.dataDir == "" {
+		return b.receive(ctx, w)
+	}
+
+	state, err := b.stopped.backUp(ctx, b.c, w)
 	if err != nil {
 		return err
 	}
-	return printBackup(c, path, info)
+	b.keyWarning = state.KeyWarning
+	b.c.Messagef("%s", lastStateText(&state))
+	return nil
 }
 
 // backUpToStream verifies the backup while writing it. Streamed output can't be retracted, so only
@@ -135,9 +170,9 @@ func backUpToStream(to io.Writer, name string, write func(io.Writer) error) erro
 	return err
 }
 
-// receiveBackup writes a backup as it arrives. --timeout limits the wait for each message.
-func receiveBackup(ctx context.Context, c *cli.Context, w io.Writer) error {
-	server, err := c.Connect(ctx)
+// receive writes a backup as it arrives. --timeout limits the wait for each message.
+func (b *backup) receive(ctx context.Context, w io.Writer) error {
+	server, err := b.c.Connect(ctx)
 	if err != nil {
 		return err
 	}
@@ -149,10 +184,10 @@ func receiveBackup(ctx context.Context, c *cli.Context, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	progress := c.NewProgress()
+	progress := b.c.NewProgress()
 	defer progress.Clear()
 	for written := int64(0); ; {
-		late := time.AfterFunc(c.Timeout, func() { cancel(context.DeadlineExceeded) })
+		late := time.AfterFunc(b.c.Timeout, func() { cancel(context.DeadlineExceeded) })
 		reply, err := stream.Recv()
 		late.Stop()
 		switch {
@@ -163,6 +198,8 @@ func receiveBackup(ctx context.Context, c *cli.Context, w io.Writer) error {
 		case err != nil:
 			return err
 		}
+
+		b.keyWarning = cmp.Or(b.keyWarning, reply.GetKeyWarning())
 		if _, err := w.Write(reply.GetChunk()); err != nil {
 			return fmt.Errorf("failed to write the backup: %w", err)
 		}

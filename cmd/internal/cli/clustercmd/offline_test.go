@@ -20,7 +20,8 @@ func TestForceNewCluster(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	data, backup := filepath.Join(dir, "data"), filepath.Join(dir, "last.backup")
-	p := clitest.Plain.Replica(t, data)
+	key := clitest.SeparateKey(t)
+	p := clitest.Plain.Replica(t, data, key)
 	clitest.GrantSubject(t, p.Addr, "anna")
 	if got := clitest.Run(
 		t, "cluster", "backup", backup, "--data-dir", data,
@@ -57,7 +58,7 @@ func TestForceNewCluster(t *testing.T) {
 		!strings.Contains(got.Stdout, "is the only member of the new cluster") {
 		t.Errorf("cluster force-new --yes = %+v, want a new single-member cluster", got)
 	}
-	p = clitest.Plain.Replica(t, data)
+	p = clitest.Plain.Replica(t, data, key)
 	if got := clitest.Run(t, "check", "anna", "newsletter/email", "--addr",
 		p.Addr); !strings.Contains(
 		got.Stdout, "UNCONFIRMED") {

@@ -106,8 +106,10 @@ func TestOfflineCommandsOnOutdatedData(t *testing.T) {
 			c, _ := storiesCluster(t, "0.1.0", tt.data)
 			m := c.Members[0]
 			offline := []string{"--data-dir", m.Data}
+			backupCode := cli.ExitDone
 			switch tt.key {
 			case "inside":
+				backupCode = cli.ExitFailed
 				if err := os.Rename(c.Key, filepath.Join(m.Data, "pseudonym.key")); err != nil {
 					t.Fatal(err)
 				}
@@ -117,12 +119,13 @@ func TestOfflineCommandsOnOutdatedData(t *testing.T) {
 			}
 
 			backup := filepath.Join(t.TempDir(), "backup")
-			for _, command := range [][]string{
-				{"cluster", "backup", backup}, {"cluster", "force-new", "--yes"},
-			} {
-				if got := clitest.Run(t, append(command, offline...)...); got.Code != cli.ExitDone {
-					t.Fatalf("%q = %+v, want success", command, got)
-				}
+			got := clitest.Run(t, append([]string{"cluster", "backup", backup}, offline...)...)
+			if got.Code != backupCode || !strings.Contains(got.Stdout, "is intact") {
+				t.Fatalf("cluster backup = %+v, want a backup and exit code %d", got, backupCode)
+			}
+			got = clitest.Run(t, append([]string{"cluster", "force-new", "--yes"}, offline...)...)
+			if got.Code != cli.ExitDone {
+				t.Fatalf("cluster force-new = %+v, want success", got)
 			}
 
 			m.Start(t)

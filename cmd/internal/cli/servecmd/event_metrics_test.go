@@ -203,7 +203,8 @@ func TestBulkOperationsAreCounted(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	data := filepath.Join(t.TempDir(), "data")
-	replica := clitest.Plain.Replica(t, data)
+	key := clitest.SeparateKey(t)
+	replica := clitest.Plain.Replica(t, data, key)
 	addr := replica.Addr
 	check := watchEventCounts(t, replica)
 
@@ -268,7 +269,7 @@ func TestBulkOperationsAreCounted(t *testing.T) {
 
 	mustWrite(t, addr, erasures("later-", 5))
 	replica.Kill(t)
-	watchEventCounts(t, clitest.Plain.Replica(t, data))("a log replay", eventCounts{})
+	watchEventCounts(t, clitest.Plain.Replica(t, data, key))("a log replay", eventCounts{})
 }
 
 func TestClusterCountsEachEventOnce(t *testing.T) {

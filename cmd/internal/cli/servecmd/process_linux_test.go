@@ -265,7 +265,7 @@ func TestRootPreservesFileOwnership(t *testing.T) {
 		t.Fatal(err)
 	}
 	data := filepath.Join(home, "new", "data")
-	p := clitest.Checked.Replica(t, data)
+	p := clitest.Checked.Replica(t, data, "--pseudonym-key-file", filepath.Join(home, "key"))
 	clitest.Must(t, p.Addr, "record", "withdraw", "anna", "newsletter/email")
 	p.Stop(t)
 	for _, args := range [][]string{

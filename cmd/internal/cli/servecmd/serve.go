@@ -359,8 +359,8 @@ func (s *serveConfig) add(cmd *cobra.Command) {
 	s.peers.add(cmd)
 
 	flags.StringVar(&s.backups.Dir, "backup-to", "",
-		"existing `DIR` that the leader writes scheduled backups to (default: no scheduled "+
-			"backups)")
+		"existing `DIR` that the leader writes scheduled backups to; requires a pseudonym key "+
+			"outside --data-dir (default: no scheduled backups)")
 	flags.DurationVar(&s.backups.Every, "backup-every", defaultBackupInterval,
 		"interval between scheduled backups")
 	flags.IntVar(&s.backups.Keep, "backup-keep", defaultBackupsKept,
@@ -407,6 +407,11 @@ func (s *serveConfig) validate() error {
 			plaintextPeersFlag)
 	}
 
+	if s.backups.Dir != "" && !s.dev {
+		if err := cluster.CheckKeyLocation(s.dataDir, s.keyFile); err != nil {
+			return cli.UsageErrorf("can't use --backup-to: %w", err)
+		}
+	}
 	return s.peers.validate()
 }
 

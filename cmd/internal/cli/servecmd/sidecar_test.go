@@ -446,7 +446,7 @@ func TestSidecarUsage(t *testing.T) {
 // invalidate cached records and start a new epoch.
 func TestRestoreThroughSidecar(t *testing.T) {
 	t.Parallel()
-	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"))
+	replica := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), clitest.SeparateKey(t))
 	sidecar := clitest.Checked.Sidecar(t, replica.Addr)
 	conn := clitest.Dial(t, sidecar.Addr)
 	recordConsent(t, sidecar.Addr)
