@@ -102,7 +102,7 @@ func Open(fs vfs.FS, path, nodeID string) (*Dir, error) {
 		return nil, lockError(path, err)
 	}
 
-	d := &Dir{fs: fs, path: path, lock: lock, bound: Binding{State: StateNew}}
+	d := &Dir{fs: privateFS{fs}, path: path, lock: lock, bound: Binding{State: StateNew}}
 	if err := d.load(nodeID); err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
@@ -137,7 +137,8 @@ func (d *Dir) Close() error {
 // NodeID returns the id of the replica that the directory belongs to.
 func (d *Dir) NodeID() string { return d.nodeID }
 
-// FS returns the directory's file system. New files inherit the directory's owner.
+// FS returns the directory's file system. New files inherit the directory's owner, and new
+// directories are private.
 func (d *Dir) FS() vfs.FS { return d.fs }
 
 // Path returns the path of the directory.

@@ -50,7 +50,7 @@ func (d *Dir) CopyDatabases() error {
 // copyDatabases copies the databases between two data directories, replacing any at the
 // destination. It calls link for immutable files.
 func copyDatabases(fs vfs.FS, from, to string, link func(source, target string) error) error {
-	if err := durable.MakeDir(fs, to, 0o750); err != nil {
+	if err := durable.MakeDir(fs, to, privateMode); err != nil {
 		return err
 	}
 	for _, name := range databases {
@@ -70,7 +70,7 @@ var immutable = []string{".sst", ".blob", snapshot.StreamSuffix}
 
 // copyTree copies a directory durably, without lock files. It links the immutable files.
 func copyTree(fs vfs.FS, from, to string, link func(source, target string) error) error {
-	if err := fs.MkdirAll(to, 0o750); err != nil {
+	if err := fs.MkdirAll(to, privateMode); err != nil {
 		return err
 	}
 

@@ -78,7 +78,7 @@ type Options struct {
 // OpenStore opens or creates a snapshot store.
 func OpenStore(o Options) (*Store, error) {
 	fs, dir := o.FS, o.Dir
-	if err := durable.MakeDir(fs, dir, 0o750); err != nil {
+	if err := durable.MakeDir(fs, dir, 0o700); err != nil {
 		return nil, err
 	}
 	names, err := fs.List(dir)
