@@ -4,7 +4,6 @@ import (
 	"context"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
@@ -18,7 +17,7 @@ func (s *callerService) GetCaller(
 	ctx context.Context, _ *consentv1.GetCallerRequest,
 ) (*consentv1.GetCallerResponse, error) {
 	if s.Callers == nil {
-		return &consentv1.GetCallerResponse{Roles: callers.RoleNames()}, nil
+		return &consentv1.GetCallerResponse{Roles: s.gate.LocalRoles(ctx).Names()}, nil
 	}
 
 	// The caller may have expired or been removed since the interceptor admitted the call.

@@ -55,9 +55,11 @@ type Options struct {
 	// don't inherit this option from their replicas.
 	RequireTenant bool
 
-	// Callers enables authentication and role-based authorization. If nil, every client may make
-	// every call.
+	// Callers enables authentication and role-based authorization. If nil, AdminUsers applies.
 	Callers *callers.File
+	// AdminUsers lists the ids of the local users who get the roles read, operate, back-up, policy
+	// and erase. If nil, every client may make every call. The listeners must be local.
+	AdminUsers []int
 
 	// TransportCredentials, if non-nil, enables TLS. See transport.NewTLS.
 	TransportCredentials credentials.TransportCredentials

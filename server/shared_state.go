@@ -64,6 +64,8 @@ func newSharedState(o Options) *sharedState {
 
 	c.gate = auth.NewGate(auth.Options{
 		Callers:       o.Callers,
+		AdminUsers:    o.AdminUsers,
+		IsSidecar:     c.isSidecar(),
 		RequireTenant: o.RequireTenant,
 		Capacity:      o.MaxInFlight,
 		Logger:        o.Logger,

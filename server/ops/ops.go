@@ -6,8 +6,10 @@ package ops
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/pprof"
 	"net/netip"
@@ -15,6 +17,7 @@ import (
 
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/auth"
+	"github.com/consentd/consentd/server/internal/gateway"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
@@ -34,6 +37,14 @@ type Options struct {
 	// Callers restricts access: the operate role may access metrics, settings and profiles, and the
 	// observe role only metrics. nil disables authentication.
 	Callers *callers.File
+	// AdminUsers lists the ids of the local users who may access settings and profiles. nil admits
+	// all users.
+	AdminUsers []int
+}
+
+// ConnContext is the http.Server.ConnContext that the handler requires.
+func ConnContext(ctx context.Context, conn net.Conn) context.Context {
+	return gateway.WithPeer(ctx, conn)
 }
 
 // NewHandler returns a handler for the operational endpoints:
@@ -91,9 +102,12 @@ func probeHandler(probe func() error) http.HandlerFunc {
 }
 
 // handleDebugPages registers the settings and pprof endpoints, which require the operate role.
+// Only they reject other sites, because scrapers and probes may use any name for the server.
 func handleDebugPages(mux *http.ServeMux, o Options) {
 	handle := func(pattern string, handler http.Handler) {
-		mux.Handle(pattern, auth.RequireRole(callers.Operate, o.Callers, handler))
+		handler = auth.RequireRole(callers.Operate, o.Callers, handler)
+		handler = auth.RequireAdmin(o.AdminUsers, handler)
+		mux.Handle(pattern, gateway.GuardSite(o.Callers != nil, handler))
 	}
 
 	level := cmp.Or(o.LogLevel, new(slog.LevelVar))

@@ -131,6 +131,7 @@ func TestTemporarySettingsExpire(t *testing.T) {
 		ask := func(method, path, from string, want int) {
 			t.Helper()
 			request, reply := httptest.NewRequest(method, path, nil), httptest.NewRecorder()
+			request.Host = "localhost"
 			request.RemoteAddr = from
 			if handler.ServeHTTP(reply, request); reply.Code != want {
 				t.Errorf("%s %s from %s: status %d, want %d: %s",

@@ -14,7 +14,7 @@ import (
 )
 
 // ConnInfo describes a connection's peer, as established by the handshake. It is safe for
-// concurrent use. A gRPC server without TLS creates none, so the methods accept a nil receiver.
+// concurrent use. A gRPC server without TLS may create none, so the methods accept a nil receiver.
 type ConnInfo struct {
 	credentials.CommonAuthInfo
 
@@ -22,6 +22,7 @@ type ConnInfo struct {
 	certificate           *x509.Certificate // the caller's verified certificate; nil for none
 	replica               bool
 	authenticatesReplicas bool
+	socket                *socket // nil without KeepSockets
 
 	owner atomic.Pointer[certificateOwner] // the last result of CallerIn
 }

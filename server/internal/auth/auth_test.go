@@ -201,7 +201,8 @@ func TestForwardedCredentials(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got, err := tt.gate.ForwardedCredentials(tt.ctx, tt.isPlaintext)
+			got, err := tt.gate.ForwardedCredentials(tt.ctx,
+				consentv1.RecordService_GetRecord_FullMethodName, tt.isPlaintext)
 			if errors.Is(err, errPermission) != (tt.want == nil) ||
 				!maps.EqualFunc(got, tt.want, slices.Equal) {
 				t.Errorf("ForwardedCredentials() = %v, %v, want %v", got, err, tt.want)

@@ -32,7 +32,7 @@ var (
 // caller is nil if the call needs no authentication.
 func (g *Gate) authorize(ctx context.Context, method string) (*callers.Caller, error) {
 	if g.callers == nil {
-		return nil, nil // no authentication
+		return nil, g.authorizeLocalUser(ctx, method)
 	}
 
 	// An unknown method requires no role, and fails later with UNIMPLEMENTED.
@@ -101,8 +101,9 @@ func (g *Gate) refuse(
 
 	// If the client marked the call as optional, count the rejection under a separate label and
 	// don't log it, so that it triggers no alert. That includes an application that checks at a
-	// sidecar without a token, but not a wrong token.
-	isLegitimate := caller != nil || errors.Is(why, errNoForwardedToken)
+	// sidecar without a token, and another local user, but not a wrong token.
+	isLegitimate := caller != nil || errors.Is(why, errNoForwardedToken) ||
+		errors.Is(why, errOtherUser)
 	isOptional := len(metadata.ValueFromIncomingContext(ctx, apierrors.OptionalCallHeader)) > 0
 	if isLegitimate && isOptional {
 		g.refused.WithLabelValues(name, "extra").Inc()

@@ -3,7 +3,8 @@
 //
 //  1. Authentication finds the caller by its bearer token or its client certificate.
 //  2. Authorization compares the caller's roles with the table of all methods. A method that isn't
-//     in the table keeps the server from starting.
+//     in the table keeps the server from starting. Without a callers file, the roles depend on the
+//     local user who owns the connection.
 //  3. Each request is checked for the tenants and kinds of events that the caller may send, and
 //     against its rate limit.
 //  4. Admission reserves capacity, or refuses the call at once. A write of only blocking events is
@@ -36,9 +37,11 @@ import (
 // refusalInterval is the minimum time between log lines for the same caller and method.
 const refusalInterval = 10 * time.Second
 
-// Options configure a Gate. Only Callers and RequireTenant are optional.
+// Options configure a Gate. Capacity, Logger and Now are required.
 type Options struct {
 	Callers       *callers.File // nil disables authentication
+	AdminUsers    []int         // without Callers, the uids that have every role; nil for all users
+	IsSidecar     bool          // leaves the verification of tokens to the replicas, without Callers
 	RequireTenant bool          // refuses requests without a tenant
 	Capacity      int64         // the total weight of the calls that may run at once
 	Logger        *slog.Logger
@@ -48,6 +51,8 @@ type Options struct {
 // Gate authenticates, authorizes and admits the calls of one server. It is safe for concurrent use.
 type Gate struct {
 	callers       *callers.File // nil without authentication
+	adminUsers    []int         // nil with authentication, or if every user has every role
+	isSidecar     bool
 	requireTenant bool
 	now           func() time.Time
 	loads         *callerLoads
@@ -64,8 +69,14 @@ type Gate struct {
 
 // NewGate returns an idle gate.
 func NewGate(o Options) *Gate {
+	if o.Callers != nil {
+		o.AdminUsers = nil
+	}
+
 	return &Gate{
 		callers:       o.Callers,
+		adminUsers:    o.AdminUsers,
+		isSidecar:     o.IsSidecar,
 		requireTenant: o.RequireTenant,
 		now:           o.Now,
 		loads:         newCallerLoads(),

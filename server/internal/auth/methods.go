@@ -18,6 +18,8 @@ type access struct {
 	open     bool          // the RPC needs no authentication
 	replicas bool          // only replicas may call the RPC: see authenticateReplica
 
+	anyLocalUser bool // without a callers file, the RPC is open even though its roles are reserved
+
 	reads  bool // the RPC changes nothing, so it can be retried
 	writes bool // the RPC changes records or policies; the caller's name is stored with them
 	logged bool // each successful call is logged with the caller's name
@@ -87,14 +89,8 @@ var methodAccess = map[string]access{
 		logged: true,
 		writes: true,
 	},
-	consentv1.PolicyService_GetPolicy_FullMethodName: {
-		roles: callers.Read | callers.Policy | callers.Operate,
-		reads: true,
-	},
-	consentv1.PolicyService_ListPolicies_FullMethodName: {
-		roles: callers.Read | callers.Policy | callers.Operate,
-		reads: true,
-	},
+	consentv1.PolicyService_GetPolicy_FullMethodName:    policyRead,
+	consentv1.PolicyService_ListPolicies_FullMethodName: policyRead,
 
 	consentv1.CallerService_GetCaller_FullMethodName: {reads: true},
 
@@ -134,6 +130,13 @@ var methodAccess = map[string]access{
 
 	reflectionpb.ServerReflection_ServerReflectionInfo_FullMethodName:      {},
 	reflectionalphapb.ServerReflection_ServerReflectionInfo_FullMethodName: {},
+}
+
+// policyRead is the access rule for RPCs that return policies, which contain no personal data.
+var policyRead = access{
+	roles:        callers.Read | callers.Policy | callers.Operate,
+	anyLocalUser: true,
+	reads:        true,
 }
 
 // operation is the access rule for RPCs that change the cluster.

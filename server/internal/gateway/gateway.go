@@ -165,7 +165,7 @@ func newHTTPServer(handler http.Handler, age maxAge, logger *slog.Logger) *http.
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    transport.MaxHeaderBytes,
 		ConnContext: func(ctx context.Context, conn net.Conn) context.Context {
-			return age.withExpiry(withPeer(ctx, conn))
+			return age.withExpiry(WithPeer(ctx, conn))
 		},
 
 		// Log at debug level, because these errors are caused by clients, such as aborted

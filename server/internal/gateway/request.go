@@ -38,8 +38,9 @@ func isDeclaredAsJSON(r *http.Request, method transport.Method) bool {
 	return mediaType == jsonType || (method.ClientStreams && mediaType == linesType)
 }
 
-// withPeer adds a connection's peer to the context of its requests, as gRPC does.
-func withPeer(ctx context.Context, conn net.Conn) context.Context {
+// WithPeer adds a connection's peer to the context of its requests, as gRPC does.
+func WithPeer(ctx context.Context, conn net.Conn) context.Context {
+	ctx = transport.WithSocket(ctx, conn)
 	return peer.NewContext(ctx, &peer.Peer{Addr: conn.RemoteAddr(), LocalAddr: conn.LocalAddr()})
 }
 

@@ -26,6 +26,20 @@ func CheckOrigins(origins []string) error {
 	return err
 }
 
+// GuardSite gives a handler on another port the API's guard, without any allowed origins. The
+// server's ConnContext must be WithPeer. authenticates is as in Options.
+func GuardSite(authenticates bool, handler http.Handler) http.Handler {
+	guard := &siteGuard{authenticates: authenticates}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, err := guard.check(r); err != nil {
+			http.Error(w, "the Host or Origin header names another site: use an IP address or "+
+				"localhost in the URL, and send no Origin", http.StatusForbidden)
+			return
+		}
+		handler.ServeHTTP(w, r)
+	})
+}
+
 func newSiteGuard(allowed []string) (*siteGuard, error) {
 	g := &siteGuard{origins: map[string]bool{}, hosts: map[string]bool{}}
 	for _, origin := range allowed {

@@ -41,7 +41,7 @@ func (p *Proxy) withCredentials(ctx context.Context, method string) (context.Con
 		return ctx, nil
 	}
 
-	headers, err := p.gate.ForwardedCredentials(ctx, p.isPlaintext)
+	headers, err := p.gate.ForwardedCredentials(ctx, method, p.isPlaintext)
 	if err != nil {
 		return nil, err
 	}
