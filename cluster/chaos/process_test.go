@@ -284,7 +284,7 @@ func newProcesses(t *testing.T, voters, learners int, older []string) *realClust
 		t.Fatal(err)
 	}
 
-	p := prepareVoters(t, dir, voters, "--pseudonym-key-file", key, "--policy", policy)
+	p := prepareVoters(t, dir, voters, "--pseudonym-key-file", key)
 	for i, program := range older {
 		p.replicas[voters-1-i].program = program
 	}
@@ -292,6 +292,7 @@ func newProcesses(t *testing.T, voters, learners int, older []string) *realClust
 		r.start()
 	}
 	p.waitReady()
+	runBinary(t, "policy", "apply", policy, "--addr", p.addresses(), "--timeout", "1m")
 
 	for i := range learners {
 		p.add(fmt.Sprintf("l%d", i+1), "--learner")

@@ -170,8 +170,30 @@ func (p Program) Sidecar(t *testing.T, upstream string, more ...string) *ServerP
 	return s
 }
 
-// WaitReady waits for the log line with the addresses.
+// WaitReady waits until the server is ready. If a new cluster has ignored its --policy file because
+// the key existed, WaitReady applies that file, as an operator would.
 func (p *ServerProcess) WaitReady(t *testing.T) {
+	t.Helper()
+	p.WaitListening(t)
+	p.Log.ApplyIgnoredPolicy(t, p.Addr)
+}
+
+// ApplyIgnoredPolicy applies the --policy file that a ready replica has ignored, if any, unless the
+// tenant has got a policy since.
+func (f *LogFollower) ApplyIgnoredPolicy(t *testing.T, addr string) {
+	t.Helper()
+	for _, line := range f.Text.Lines("ignored --policy") {
+		ignored := Decode[struct{ File, Tenant string }](t, line)
+		got := Ask(t, addr, "policy", "apply", ignored.File, "--tenant", ignored.Tenant,
+			"--etag", "none")
+		if got.Code != 0 && !strings.Contains(got.Stderr, "ETAG_MISMATCH") {
+			t.Fatalf("policy apply %s = %+v, want success", ignored.File, got)
+		}
+	}
+}
+
+// WaitListening waits for the log line with the addresses.
+func (p *ServerProcess) WaitListening(t *testing.T) {
 	t.Helper()
 	ready := p.Log.WaitReady(t)
 	p.Addrs = ready.Listen

@@ -10,22 +10,31 @@ import (
 )
 
 func TestStandaloneReplicaLosesVolume(t *testing.T) {
-	testlong.Skip(t)
 	t.Parallel()
 	key := "--pseudonym-key-file=" + filepath.Join(t.TempDir(), "key")
 	data, empty := t.TempDir(), t.TempDir()
-	start := func(name string, wantWarnings int, dir string, flags ...string) {
+	start := func(name string, wantAnswer bool, dir string, flags ...string) {
 		t.Helper()
-		p := clitest.Plain.Replica(t, dir, append(flags, key)...)
-		p.Stop(t)
-		if got := p.Log.Text.Lines("existing pseudonym key"); len(got) != wantWarnings {
-			t.Errorf("serve(%s) logged %q, want %d warnings", name, got, wantWarnings)
+		addr := "unix://" + filepath.Join(clitest.ShortDir(t), "s.sock")
+		p := clitest.Plain.StartReplica(t, addr, dir, append(flags, key)...)
+		defer p.Stop(t)
+		p.WaitListening(t)
+
+		if got := answersChecks(t, addr); got != wantAnswer {
+			t.Errorf("serve(%s) answers checks: %t, want %t", name, got, wantAnswer)
 		}
+		advice := p.Log.Text.Lines("apply a policy or restore a backup")
+		if hasAdvice := len(advice) > 0; hasAdvice == wantAnswer {
+			t.Errorf("serve(%s) logged %q, want advice only if checks fail", name, advice)
+		}
+
+		// An opt-out creates the tenant, which must not pass for data at the next start.
+		clitest.Ask(t, addr, "record", "withdraw", "anna", "newsletter/email")
 	}
 
-	start("first start", 0, data)
-	start("restart", 0, data)
-	start("restart with --join-only", 0, data, "--join-only")
+	start("first start", true, data)
+	start("restart", true, data)
+	start("restart with --join-only", true, data, "--join-only")
 
 	// The second attempt finds the files that the first one left.
 	for range 2 {
@@ -34,7 +43,41 @@ func TestStandaloneReplicaLosesVolume(t *testing.T) {
 			t.Errorf("serve(--join-only, no data) = exit code %d, want %d", got, cli.ExitFailed)
 		}
 	}
-	start("lost volume", 1, empty)
+	start("lost volume", false, empty)
+	start("restart after the loss", false, empty)
+	start("restart with --join-only after the loss", false, empty, "--join-only")
+
+	clitest.Plain.Replica(t, empty, key).Stop(t) // applies the policy
+	start("restart after policy apply", true, empty)
+}
+
+// answersChecks reports whether a replica decides a permission of the shop's policy.
+func answersChecks(t *testing.T, addr string) bool {
+	t.Helper()
+	got := clitest.Ask(t, addr, "check", "anna", "crm_storage", "--fully-consistent")
+	return got.Code != cli.ExitFailed
+}
+
+// TestClusterLosesAllVolumes starts two empty replicas with a key, of which one only joins.
+func TestClusterLosesAllVolumes(t *testing.T) {
+	t.Parallel()
+	c := clitest.Plain.NewCluster(t)
+	first := c.Add(t)
+	c.Add(t, "--join-only", "--join", first.Addr)
+	for _, m := range c.Members {
+		m.Launch(t)
+		m.WaitListening(t)
+		if answersChecks(t, m.Addr) {
+			t.Errorf("%s answers checks from --policy, want an error", m.ID)
+		}
+	}
+
+	clitest.Must(t, first.Addr, "policy", "apply", clitest.ShopPolicy)
+	for _, m := range c.Members {
+		if !answersChecks(t, m.Addr) {
+			t.Errorf("%s fails checks after policy apply, want an answer", m.ID)
+		}
+	}
 }
 
 func TestJoinOnlyReplicaWaitsAndJoins(t *testing.T) {

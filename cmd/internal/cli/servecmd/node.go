@@ -233,12 +233,6 @@ func (r *replica) applyPolicy(ctx context.Context, node *cluster.Node) error {
 	if r.policy == nil {
 		return nil
 	}
-	if r.mayHaveLostData && !r.config.peers.joinOnly {
-		if err := r.warnOfNewCluster(ctx, node); err != nil {
-			return err
-		}
-		r.mayHaveLostData = false // a retry doesn't warn again
-	}
 
 	r.policyFile = policyFile{
 		node:     node,
@@ -246,28 +240,10 @@ func (r *replica) applyPolicy(ctx context.Context, node *cluster.Node) error {
 		path:     r.config.policy,
 		tenant:   r.cli.Tenant(),
 		document: r.policy,
+		hadKey:   r.hadKey,
 		created:  r.policyFile.created,
 	}
 	return r.policyFile.applyIfDue(ctx)
-}
-
-// warnOfNewCluster warns if the policy file will be the cluster's first policy. Checks then stop
-// failing closed, although the opt-outs may be on a lost volume.
-func (r *replica) warnOfNewCluster(ctx context.Context, node *cluster.Node) error {
-	view, err := node.View(ctx, consent.Consistency{Full: true})
-	if err != nil {
-		return err
-	}
-	for _, tenant := range view.Tenants {
-		if tenant.Policy != nil {
-			return nil
-		}
-	}
-
-	r.Log.Warn("applying --policy to a new, empty cluster with an existing pseudonym key",
-		"dir", r.config.dataDir, "hint", "unless this is the first start, all opt-outs are "+
-			"missing: mount the volume, or restore a backup. Set --join-only to prevent this")
-	return nil
 }
 
 // shutDown transfers leadership while the replica is still serving, and then drains requests.

@@ -35,6 +35,7 @@ type policyFile struct {
 	path     string
 	tenant   string
 	document []byte
+	hadKey   bool // the pseudonym key existed before this start
 
 	// created is the version that this process may have created from the file, or 0. It outlives a
 	// retry, which can find the file already in effect.
@@ -78,6 +79,12 @@ func (f *policyFile) applyIfDue(ctx context.Context) error {
 		return nil
 	}
 
+	if newest.Version == 0 && f.hadKey {
+		if isEmpty, err := f.skipIfEmpty(ctx); isEmpty || err != nil {
+			return err
+		}
+	}
+
 	decision, err := f.decide(ctx, newest)
 	if err != nil {
 		return err
@@ -90,6 +97,30 @@ func (f *policyFile) applyIfDue(ctx context.Context) error {
 	}
 
 	return f.apply(ctx, newest, decision.why)
+}
+
+// skipIfEmpty reports whether no tenant has a policy, and then logs that the file is ignored.
+//
+// A cluster with an existing key may have lost its volumes, and a policy would then allow everybody
+// who has objected. Only an operator can tell that from a first start. The condition depends on the
+// replicated state, so it also holds after a restart, and on a replica that joins.
+func (f *policyFile) skipIfEmpty(ctx context.Context) (isEmpty bool, err error) {
+	view, err := f.node.View(ctx, consent.Consistency{Full: true})
+	if err != nil {
+		return false, err
+	}
+	for _, tenant := range view.Tenants {
+		if tenant.Policy != nil {
+			return false, nil
+		}
+	}
+
+	f.log.Error("ignored --policy, because the cluster has a pseudonym key but no data: checks "+
+		"fail until you apply a policy or restore a backup", "file", f.path, "tenant", f.tenant,
+		"hint", "if this is the first start, run '"+f.command()+"'. Otherwise the opt-outs are "+
+			"missing: mount the volume, or run 'consentd cluster restore FILE'")
+	f.note(backend.PolicyVersion{})
+	return true, nil
 }
 
 // apply replaces the newest policy with the file, logs the reason, and saves the checksum.

@@ -98,9 +98,7 @@ type replica struct {
 	clients clientNode
 	served  chan error // receives the results of the servers' Serve calls
 
-	// mayHaveLostData is set if the data directory is new, but the pseudonym key isn't.
-	mayHaveLostData bool
-
+	hadKey bool // the pseudonym key existed before this start
 	policyFile policyFile
 	background sync.WaitGroup // work that must end before the node is closed
 }
@@ -126,13 +124,12 @@ func serve(ctx context.Context, c *cli.Context, s *serveConfig) error {
 	ops := r.ServeOps(r.ready)
 	defer ops.Close() //nolint:errcheck // the process exits
 
-	hadKey := s.hasKeyFile() // cluster.New may create the file
+	r.hadKey = s.hasKeyFile() // cluster.New may create the file
 	node, err := cluster.New(r.nodeOptions())
 	if err != nil {
 		return errors.Join(err, r.peering.close())
 	}
 	r.clients.Node = node
-	r.mayHaveLostData = hadKey && node.ClusterID() == ""
 	r.StartTracing(node.ID())
 	services, err := r.newServices()
 	if err != nil {
@@ -336,7 +333,7 @@ func (s *serveConfig) add(cmd *cobra.Command) {
 	flags.StringVar(&s.dataDir, "data-dir", "", "`DIR` to store data in; created if missing")
 	flags.StringVar(&s.policy, "policy", "",
 		"policy `FILE` for --tenant; applied if the tenant has no policy or the file has changed "+
-			"since the last start")
+			"since the last start. A cluster that has a pseudonym key but no policy ignores it")
 	flags.StringVar(&s.keyFile, "pseudonym-key-file", "",
 		"pseudonym key `FILE` (default: pseudonym.key in --data-dir)")
 

@@ -125,7 +125,7 @@ func TestClusterWithTLSAndCallers(t *testing.T) {
 	peers, api := testca.New(t), testca.New(t)
 	c := clitest.Checked.NewCluster(t)
 	add := func(join string, flags ...string) *clitest.Member {
-		m := c.Add(t, flags...)
+		m := c.Add(t, append(flags, "--policy=")...)
 		m.Addr = testnet.FreeAddress(t)
 		files := peers.Issue(t, m.ID)
 		m.Flags = append(m.Flags, apiFlags(t, api)...)

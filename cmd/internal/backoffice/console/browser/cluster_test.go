@@ -13,6 +13,7 @@ func TestLostReplica(t *testing.T) {
 	skipWithoutChromium(t)
 	s := &shop{t: t, dir: shortDir(t)}
 	s.addCaller("mara.vogel", "officer")
+	s.addCaller("operator", "policy")
 	key := filepath.Join(s.dir, "key")
 	if out, err := consentd(t, "keys", "new", key).CombinedOutput(); err != nil {
 		t.Fatalf("keys new failed: %v: %s", err, out)
@@ -28,9 +29,14 @@ func TestLostReplica(t *testing.T) {
 		_, stop = start(t, s.dir, "serve", "--data-dir", filepath.Join(s.dir, "data-"+id),
 			"--node-id", id, "--listen", address, "--ops-listen", "127.0.0.1:0", "--raft-listen",
 			"127.0.0.1:0", "--join", s.address, "--bootstrap-expect", "3", "--callers", s.callers(),
-			"--pseudonym-key-file", key, "--policy", shopFiles+"policy.yaml",
-			"--max-staleness=30s", "--election-timeout=2s")
+			"--pseudonym-key-file", key, "--max-staleness=30s", "--election-timeout=2s")
 	}
+	apply := consentd(t, "policy", "apply", shopFiles+"policy.yaml", "--addr", s.address,
+		"--token-file", s.tokenFile("operator"), "--timeout", "1m")
+	if out, err := apply.CombinedOutput(); err != nil {
+		t.Fatalf("policy apply failed: %v: %s", err, out)
+	}
+
 	b := s.officer()
 	b.open("/cluster")
 	b.wait(`document.querySelector("h1")?.textContent === "All is well"`)
