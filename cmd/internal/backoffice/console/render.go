@@ -239,6 +239,8 @@ type failure struct {
 	// Again holds the fields of the form that failed, so that the page can offer a retry. The retry
 	// is idempotent.
 	Again url.Values
+	// Missing lists the roles that the page needs, if the console knows them.
+	Missing missingRolesError
 }
 
 // failures maps errors to a kind and an HTTP status. The first match wins, and the order matters,
@@ -291,6 +293,7 @@ func (r *request) fail(err error) {
 		IsKept: r.URL.Query().Has("preview"),
 		IsFull: errors.Is(err, consent.ErrStorageFull),
 	}
+	page.Missing, _ = errors.AsType[missingRolesError](err)
 	if mistake, found := errors.AsType[*mistakeError](err); found {
 		page.Detail = mistake[r.language]
 	}

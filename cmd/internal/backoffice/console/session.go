@@ -7,7 +7,9 @@ import (
 	"crypto/cipher"
 	"crypto/rand"
 	"encoding/base64"
+	"path"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -184,6 +186,9 @@ func (s *work) unseal(sealed string) (id string, ok bool) {
 	return string(opened), err == nil
 }
 
+// checkList is the key of neededRoles for checking a list, which precedes every import.
+const checkList = "check"
+
 // neededRoles lists the roles that grant access; any one suffices. Sections are keyed by the first
 // segment of their path, and forms and operations by the last.
 var neededRoles = map[string][]string{
@@ -192,6 +197,7 @@ var neededRoles = map[string][]string{
 	"policy":  {"read", "policy", "operate"},
 	"cluster": {"operate", "observe"},
 
+	checkList:     {"check-only", "check"},
 	recordAll:     {"record"},
 	recordOptOuts: {"record", "refuse"},
 	undoList:      {"record"},
@@ -219,18 +225,55 @@ func (s *session) may(name string) bool {
 		slices.ContainsFunc(needed, func(role string) bool { return slices.Contains(s.roles, role) })
 }
 
+// missingRolesError is returned for a page that the caller's roles don't cover. The caller needs
+// one role of each element.
+type missingRolesError [][]string
+
+func (e missingRolesError) Error() string {
+	var needed []string
+	for _, roles := range e {
+		needed = append(needed, strings.Join(roles, " or "))
+	}
+	return "this page requires the role " + strings.Join(needed, ", and the role ")
+}
+
+func (missingRolesError) Unwrap() error { return client.ErrPermissionDenied }
+
+// authorize returns a missingRolesError if the caller may not open a URL path.
+func (s *session) authorize(urlPath string) error {
+	section, rest, _ := strings.Cut(strings.TrimPrefix(urlPath, "/"), "/")
+	names := []string{section, path.Base(rest)}
+	if urlPath == "/lists" {
+		names = append(names, checkList)
+	}
+
+	var missing missingRolesError
+	for _, name := range names {
+		if !s.may(name) {
+			missing = append(missing, neededRoles[name])
+		}
+	}
+	if missing != nil {
+		return missing
+	}
+	return nil
+}
+
 // start returns the landing page for the caller's roles.
 func (s *session) start() string {
 	switch {
 	// The roles of marketing staff.
-	case s.may("people") && !s.may(actionCorrect) && s.may(actionWithdraw):
+	case s.may("people") && s.may(checkList) && !s.may(actionCorrect) && s.may(actionWithdraw):
 		return "/lists"
 	case s.may("people"):
 		return "/people"
 	case s.may("cluster"):
 		return "/cluster"
-	default:
+	case s.may("policy"):
 		return "/policy"
+	default:
+		// The caller may open no page. The error names the roles for importing a list.
+		return "/lists"
 	}
 }
 
