@@ -65,6 +65,11 @@ type Records interface {
 	// EachRecord calls f for every record of a tenant. It stops at the first error from f and
 	// returns that error.
 	EachRecord(ctx context.Context, t *policy.Tenant, f func(rules.Record) error) error
+	// EachChangedRecord is like EachRecord, but may skip the records that haven't changed after a
+	// revision. It skips none for the zero revision.
+	EachChangedRecord(
+		ctx context.Context, t *policy.Tenant, after consent.Revision, f func(rules.Record) error,
+	) error
 	// SampleRecords is like EachRecord, but visits a random sample until shouldStop returns true.
 	// It returns the fraction of the tenant's records sampled, in (0, 1].
 	SampleRecords(

@@ -320,6 +320,12 @@ func (m *memoryBackend) EachRecord(
 	return ctx.Err()
 }
 
+func (m *memoryBackend) EachChangedRecord(
+	ctx context.Context, t *policy.Tenant, _ consent.Revision, f func(rules.Record) error,
+) error {
+	return m.EachRecord(ctx, t, f)
+}
+
 func (m *memoryBackend) SampleRecords(
 	ctx context.Context, t *policy.Tenant, _ func() bool, f func(rules.Record) error,
 ) (float64, error) {
