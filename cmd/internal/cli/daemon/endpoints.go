@@ -50,6 +50,7 @@ type EndpointConfig struct {
 	tracing       tracingConfig
 
 	RequireTenant bool
+	IsDev         bool // gives every local user all roles
 
 	Cert, key string
 	clientCA  string
@@ -101,7 +102,7 @@ func (f *EndpointConfig) Add(cmd *cobra.Command) {
 		"CA certificate `FILE` for verifying callers' client certificates (mTLS)")
 	flags.StringVar(&f.Callers, "callers", "",
 		"`FILE` with callers, their roles and rate limits; enables authentication and "+
-			"authorization (default: no authentication)")
+			"authorization (default: only this user and root may read records or administer)")
 
 	f.tracing.add(cmd)
 }
@@ -250,11 +251,12 @@ func (f *Endpoints) ServeOps(
 	ready func() error, middleware ...func(http.Handler) http.Handler,
 ) *http.Server {
 	o := ops.Options{
-		Gatherer:  f.Metrics,
-		Ready:     ready,
-		Profiling: f.config.pprof,
-		LogLevel:  f.logLevel,
-		Logger:    f.Log,
+		Gatherer:   f.Metrics,
+		Ready:      ready,
+		Profiling:  f.config.pprof,
+		LogLevel:   f.logLevel,
+		Logger:     f.Log,
+		AdminUsers: f.config.adminUsers(),
 	}
 	listener := f.opsListener
 	if f.Security.Callers != nil && isOnNetwork(listener) {
@@ -267,6 +269,7 @@ func (f *Endpoints) ServeOps(
 	}
 	ops := &http.Server{
 		Handler:           handler,
+		ConnContext:       ops.ConnContext,
 		ReadHeaderTimeout: 5 * time.Second,
 		ErrorLog:          slog.NewLogLogger(f.Log.Handler(), slog.LevelWarn),
 	}
@@ -357,6 +360,17 @@ func (f *EndpointConfig) mayListenOnNetwork() bool {
 	return f.AllowNetwork
 }
 
+// adminUsers returns the local users who may read records and administer the server without a
+// callers file, or nil if the user makes no difference.
+func (f *EndpointConfig) adminUsers() []int {
+	if f.Callers != "" || f.AllowNetwork || f.IsDev {
+		return nil
+	}
+
+	const root = 0
+	return []int{root, os.Geteuid()}
+}
+
 // isOnNetwork reports whether other machines can reach a listener, which may be nil.
 func isOnNetwork(l net.Listener) bool {
 	if l == nil {
@@ -417,6 +431,7 @@ func (f *Endpoints) Secure(peers PeerTLS) (err error) {
 func (f *Endpoints) NewServer(o server.Options) (*server.Server, error) {
 	o.Logger, o.Registerer, o.Callers = f.Log, f.Metrics, f.Security.Callers
 	o.MaxInFlight, o.RequireTenant = int64(f.config.maxInFlight), f.config.RequireTenant
+	o.AdminUsers = f.config.adminUsers()
 	o.StatsHandler = f.tracing.serverHandler()
 	if f.Security.TLS != nil {
 		o.TransportCredentials = f.Security.TLS

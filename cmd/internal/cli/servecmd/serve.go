@@ -452,6 +452,8 @@ func (s *serveConfig) setDev(cmd *cobra.Command) error {
 			return cli.UsageErrorf("--dev can't be combined with --%s", name)
 		}
 	}
+	s.endpoints.IsDev = true
+
 	const freePort = "127.0.0.1:0"
 	for name, value := range map[string]string{
 		"listen":      freePort,
