@@ -135,7 +135,7 @@ func (f *segmentFlags) warnOfJSONName(c *cli.Context) {
 		contents = "CSV, not JSON. Name it .csv"
 	}
 
-	switch filepath.Ext(strings.TrimSuffix(strings.ToLower(f.out), ".gz")) {
+	switch strings.ToLower(filepath.Ext(f.out)) {
 	case ".json", ".jsonl", ".ndjson":
 		c.Messagef("warning: %s will contain %s", cli.OneLine(f.out), contents)
 	}

@@ -204,7 +204,7 @@ func TestDeletionsAfterRetractedErasure(t *testing.T) {
 func TestSegmentRejectsBinaryFileNames(t *testing.T) {
 	t.Parallel()
 	in := clitest.WriteFile(t, "in.csv", "id\nu1\n")
-	for _, name := range []string{"o.xlsx", "o.ODS", "o.parquet"} {
+	for _, name := range []string{"o.xlsx", "o.ODS", "o.parquet", "o.numbers", "o.csv.gz"} {
 		out := filepath.Join(t.TempDir(), name)
 		got := clitest.Call{Args: []string{"segment", "reco", "--in", in, "--out", out}}.Run(t)
 		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "ends in .csv") {

@@ -18,7 +18,7 @@ const interestPolicy = replayPolicy + `  stats: {bases: [legitimate_interest], a
 func TestAuditRefusesWorkbookName(t *testing.T) {
 	t.Parallel()
 	list := clitest.WriteFile(t, "list.csv", statusList)
-	for _, name := range []string{"out.xlsx", "OUT.XLS", "out.ods"} {
+	for _, name := range []string{"out.xlsx", "OUT.XLS", "out.ods", "out.xltx", "out.zip"} {
 		got := clitest.Run(t, "audit", list, "--permission", "newsletter/email", "--out",
 			filepath.Join(t.TempDir(), name))
 		if got.Code != cli.ExitUsage || !strings.Contains(got.Stderr, "ends in .csv") {
