@@ -12,6 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/test/testrapid"
 )
 
@@ -118,4 +119,28 @@ func TestGzipBombIsNotUnpacked(t *testing.T) {
 	limited := exportOptions
 	limited.MaxUnpacked = 1 << 20
 	hasText(t, "a file", listError(t, limited, packed), "decompress the file first")
+}
+
+func TestGzipRatio(t *testing.T) {
+	const size = 9 << 20
+	bomb := packGzip(t, "user_id\n1\n"+strings.Repeat("\n", size))
+	folder := writeFolder(t, "a.csv", "user_id\n1\n", "b.txt.gz", bomb)
+	for _, path := range []string{writeList(t, "list.gz", bomb), folder, "-"} {
+		o := onlyIDs
+		o.Stdin = strings.NewReader(bomb)
+		hasText(t, path, openError(t, o, path), "over 900 times its size")
+	}
+
+	var wide strings.Builder
+	for i := 0; wide.Len() < size; i++ {
+		fmt.Fprintf(&wide, "p%d@example.org,unsubscribed%s\n", i, strings.Repeat(",", 16_382))
+	}
+	for name, text := range map[string]string{
+		"equal rows":    strings.Repeat("guest\n", size/6),
+		"empty columns": wide.String(),
+		"small":         strings.Repeat("\n", 1<<20),
+	} {
+		in := must[io.Reader](t)(textfile.NewGzipReader(strings.NewReader(packGzip(t, text))))
+		equal(t, name, must[int64](t)(io.Copy(io.Discard, in)), int64(len(text)))
+	}
 }

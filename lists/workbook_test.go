@@ -314,3 +314,20 @@ func TestBrokenWorkbooks(t *testing.T) {
 			"over 100 times the file size")
 	}
 }
+
+func TestWorkbookStylesAreLimited(t *testing.T) {
+	book := oneSheet(sheetRows(1, "user_id", "1"))
+	book.styles = strings.Repeat(`<xf fillId="1"/>`, 65_490)
+	equal(t, "ids with Excel's maximum", must[string](t)(readIDs(onlyIDs, book.write(t))), "1")
+
+	const tooMany = 100_001
+	for name, flooded := range map[string]workbookParts{
+		"cell styles":    {styles: strings.Repeat("<xf/>", tooMany)},
+		"fonts":          {fonts: strings.Repeat("<font/>", tooMany)},
+		"number formats": {formats: strings.Repeat("<numFmt/>", tooMany)},
+	} {
+		flooded.sheets = book.sheets
+		err := openError(t, onlyIDs, flooded.write(t))
+		hasText(t, name, err, "list.xlsx: the workbook has over 100000 styles")
+	}
+}

@@ -67,12 +67,18 @@ func (s *Sheet) mayHaveMarks(text []byte) bool {
 	if bytes.Contains(text, []byte("strike")) || bytes.Contains(text, []byte("hidden=")) {
 		return true
 	}
-	for id, format := range s.book.formats {
-		if format.color != "" && bytes.Contains(text, fmt.Appendf(nil, ` s="%d"`, id)) {
+
+	for {
+		_, rest, hasStyle := bytes.Cut(text, []byte(` s="`))
+		index, rest, isComplete := bytes.Cut(rest, []byte(`"`))
+		if !hasStyle || !isComplete {
+			return false
+		}
+		if s.book.styleOf(string(index)).color != "" {
 			return true
 		}
+		text = rest
 	}
-	return false
 }
 
 // addMergedCells records the merged cells declared in a chunk of the sheet's XML.
@@ -293,7 +299,7 @@ func (r *Rows) readCells() (Row, error) {
 			}
 		}
 
-		style := r.styleOf(start.attribute("s"))
+		style := r.sheet.book.styleOf(start.attribute("s"))
 		text, err := r.readCell(start.attribute("t"), style)
 		if err != nil && !errors.Is(err, textfile.ErrUncalculated) {
 			return row, err
@@ -315,10 +321,10 @@ func (r *Rows) readCells() (Row, error) {
 }
 
 // styleOf returns the cell style at index. An empty index selects the first style.
-func (r *Rows) styleOf(index string) numberFormat {
-	formats := r.sheet.book.formats
-	if i, _ := strconv.Atoi(index); i >= 0 && i < len(formats) {
-		return formats[i]
+func (w *Workbook) styleOf(index string) numberFormat {
+	// Most cells have no style, and Atoi would allocate an error for each.
+	if i, _ := strconv.Atoi(cmp.Or(index, "0")); i >= 0 && i < len(w.formats) {
+		return w.formats[i]
 	}
 	return numberFormat{}
 }

@@ -139,10 +139,12 @@ func (w *Workbook) unmarshal(part string, into any) error {
 	if err != nil {
 		return err
 	}
-	if err := xml.NewDecoder(in).Decode(into); err != nil {
-		return errors.Join(damagedError(err), in.Close())
+
+	err = xml.NewDecoder(in).Decode(into)
+	if err != nil && !errors.Is(err, errTooManyStyles) {
+		err = damagedError(err)
 	}
-	return in.Close()
+	return errors.Join(err, in.Close())
 }
 
 // damagedError returns the error for a truncated or corrupt part.
@@ -252,20 +254,43 @@ func (w *Workbook) comments(sheet string) (map[int]string, error) {
 var errNoSheets = textfile.OtherSpreadsheet.Wrap(errors.New(
 	"the file is an Office document without sheets: save the list as .xlsx or CSV"))
 
+// maxStyles limits a workbook's cell styles, and likewise its fonts, fills and number formats.
+// Excel allows 65,490 cell styles.
+const maxStyles = 100_000
+
+var errTooManyStyles = fmt.Errorf(
+	"the workbook has over %d styles: clear the unused formatting, or save the list as CSV",
+	maxStyles)
+
+// styleList holds up to maxStyles elements. Millions of them would fit in a file of a few KB.
+type styleList[T any] []T
+
+// UnmarshalXML appends one element.
+func (l *styleList[T]) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error {
+	if len(*l) == maxStyles {
+		return errTooManyStyles
+	}
+
+	var style T
+	err := d.DecodeElement(&style, &start)
+	*l = append(*l, style)
+	return err
+}
+
 // readStyles reads the number format of each cell style.
 func (w *Workbook) readStyles(part string) error {
 	var styles struct {
-		Formats []struct {
+		Formats styleList[struct {
 			ID   int    `xml:"numFmtId,attr"`
 			Code string `xml:"formatCode,attr"`
-		} `xml:"numFmts>numFmt"`
-		Fonts []fontStyle `xml:"fonts>font"`
-		Fills []fillStyle `xml:"fills>fill"`
-		Cells []struct {
+		}] `xml:"numFmts>numFmt"`
+		Fonts styleList[fontStyle] `xml:"fonts>font"`
+		Fills styleList[fillStyle] `xml:"fills>fill"`
+		Cells styleList[struct {
 			Format int `xml:"numFmtId,attr"`
 			Font   int `xml:"fontId,attr"`
 			Fill   int `xml:"fillId,attr"`
-		} `xml:"cellXfs>xf"`
+		}] `xml:"cellXfs>xf"`
 	}
 	if err := w.unmarshal(part, &styles); err != nil {
 		return err
