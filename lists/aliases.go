@@ -17,13 +17,17 @@ import (
 func (l *autoLayout) addOtherIDs(row *Row, b *eventBuilder, elsewhere []channelDenial,
 	cells []string) {
 	hasDenial := slices.ContainsFunc(row.Events, isDenial)
-	isGeneral := hasDenial && l.deniesGenerally(b.line, cells)
+	hasOtherIDs := len(l.otherAddresses)+len(l.phones) > 0
+	isGeneral := hasDenial && hasOtherIDs && l.deniesGenerally(b.line, cells)
+	own := row.Events // without the copies that follow
+
 	var addresses []string
 	for _, c := range l.otherAddresses {
 		addresses = append(addresses, findAddresses(c.cell(cells))...)
 	}
+	addresses = withoutRepeats(addresses)
 	for _, address := range addresses {
-		b.copyDenials(row, address, isGeneral, l.mayBeRecipient(address, cells))
+		b.copyDenials(row, own, address, isGeneral, l.mayBeRecipient(address, cells))
 	}
 
 	// Parse the phone numbers only if one of the row's opt-outs applies to them.
@@ -39,10 +43,21 @@ func (l *autoLayout) addOtherIDs(row *Row, b *eventBuilder, elsewhere []channelD
 	phones = slices.DeleteFunc(phones, func(phone string) bool { return phone == b.subject })
 	for _, phone := range phones {
 		if !slices.Contains(b.otherSubjects, phone) {
-			b.copyDenials(row, phone, isGeneral, !l.hasOwnPhone(cells))
+			b.copyDenials(row, own, phone, isGeneral, !l.hasOwnPhone(cells))
 		}
 	}
 	b.addOtherChannels(row, elsewhere, phones, addresses)
+}
+
+// withoutRepeats removes all but the first occurrence of each id, in place. The server limits the
+// events of a row, so an id that fills many columns must get each opt-out only once.
+func withoutRepeats(ids []string) []string {
+	isSeen := map[string]bool{}
+	return slices.DeleteFunc(ids, func(id string) bool {
+		isRepeat := isSeen[id]
+		isSeen[id] = true
+		return isRepeat
+	})
 }
 
 // mayBeRecipient reports whether the list's mail may have gone to an address outside the id column.
@@ -144,7 +159,7 @@ func (l *autoLayout) phonesOf(cells []string) (phones []string, err error) {
 		}
 		phones, err = append(phones, found...), cmp.Or(err, failed)
 	}
-	return phones, err
+	return withoutRepeats(phones), err
 }
 
 func isNonzeroDigit(r rune) bool { return unicode.IsDigit(r) && r != '0' }
@@ -179,20 +194,22 @@ func (l *autoLayout) deniesGenerally(line int, cells []string) bool {
 	return found
 }
 
-// copyDenials copies the row's opt-outs to another id of the person. If the id is for a different
-// channel, such as a phone number in an email list, a general opt-out is widened to the whole
-// purpose.
+// copyDenials adds the person's opt-outs among events to the row, under another of their ids. If
+// the id is for a different channel, such as a phone number in an email list, a general opt-out is
+// widened to the whole purpose.
 //
 // A bounce concerns only the address or number to which the list's messages went. isRecipient is
 // set if that may be id, as beside a customer number.
-func (b *eventBuilder) copyDenials(row *Row, id string, isGeneral, isRecipient bool) {
+func (b *eventBuilder) copyDenials(
+	row *Row, events []*consentv1.Event, id string, isGeneral, isRecipient bool,
+) {
 	if strings.EqualFold(id, strings.TrimSpace(b.subject)) {
 		return
 	}
 	purpose, channel := event.SplitPermission(b.options.Permission)
 	isPhone := !strings.Contains(id, "@")
 	isReached := channel == "" || isPhone == isPhoneChannel(channel)
-	for _, ev := range slices.Clone(row.Events) {
+	for _, ev := range events {
 		isOwn := isDenial(ev) && ev.GetSubject() == b.subject
 		isBounce := ev.GetKind() == consentv1.EventKind_EVENT_KIND_UNDELIVERABLE
 		isNarrow := isBounce || (ev.GetScope() != nil && !isGeneral)

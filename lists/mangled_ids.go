@@ -138,11 +138,11 @@ func problemOfValue(id string) string {
 
 	// Of the remaining problems, report only placeholder ids. An address with surrounding text is
 	// fine, because the server still applies its opt-out.
-	_, problem := subjectid.Checkable(id, false)
-	if problem != "" && subjectid.Placeholder(id) != "" {
-		return problem
+	if subjectid.Placeholder(id) == "" {
+		return ""
 	}
-	return ""
+	_, problem := subjectid.Checkable(id, false)
+	return problem
 }
 
 // CheckOptOut returns a *RowError if event is an opt-out that may have no effect, because its id is

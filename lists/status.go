@@ -205,15 +205,21 @@ var denialKinds = map[status]consentv1.EventKind{
 
 // isNull reports whether a cell is empty, or holds a common placeholder for a missing value.
 func isNull(cell string) bool {
-	return isDash(cell) || slices.Contains([]string{"", "null", "nil", `\n`, "[]", "{}", "undefined",
-		"nan", "#n/a"}, strings.ToLower(strings.TrimSpace(cell)))
+	return isDash(cell) ||
+		isPlaceholder(cell, "", "null", "nil", `\n`, "[]", "{}", "undefined", "nan", "#n/a")
 }
 
 // isDash reports whether a cell is a dash or an equivalent such as "n/a". If the column also has
 // empty cells, a dash may mean "no" rather than a missing value.
 func isDash(cell string) bool {
-	return slices.Contains([]string{"-", "--", "–", "—", "n/a", "k.a.", "entfällt"},
-		strings.ToLower(strings.TrimSpace(cell)))
+	return isPlaceholder(cell, "-", "--", "–", "—", "n/a", "k.a.", "entfällt")
+}
+
+// isPlaceholder reports whether a cell equals one of the lowercase placeholders, in any case.
+func isPlaceholder(cell string, placeholders ...string) bool {
+	const longest = 12 // bytes; the limit saves lowercasing each timestamp and address
+	cell = strings.TrimSpace(cell)
+	return len(cell) <= longest && slices.Contains(placeholders, strings.ToLower(cell))
 }
 
 // isZeroTime reports whether a cell holds a placeholder timestamp that means unset.

@@ -397,6 +397,30 @@ type subjectGroup struct {
 	err    error
 }
 
+// maxGroupEvents is the server's limit for one write. No call could evaluate a larger group.
+const maxGroupEvents = 5_000
+
+// ErrTooManyEvents is returned by SubjectGroups.Events for a person with over 5,000 events.
+var ErrTooManyEvents = fmt.Errorf("too many events for this id (over %d): import the list first",
+	maxGroupEvents)
+
+// add appends the events of one of the person's later rows. A group with an error keeps no events,
+// so that a shared id such as "guest" doesn't hold the whole list in memory.
+func (g *subjectGroup) add(row *Row, subject string) {
+	if g.err != nil {
+		return
+	}
+
+	g.events = append(g.events, row.eventsOf(subject)...)
+	g.err = row.groupError()
+	if g.err == nil && len(g.events) > maxGroupEvents {
+		g.err = ErrTooManyEvents
+	}
+	if g.err != nil {
+		g.events = nil
+	}
+}
+
 // GroupBySubject merges the rows of each person, and rewinds the reader.
 //
 // It makes one pass, and retains only the events from each person's second and later rows.
@@ -421,8 +445,7 @@ func (r *Reader) GroupBySubject() (*SubjectGroups, error) {
 				group = &subjectGroup{first: number}
 				g.subjects[subject] = group
 			}
-			group.err = cmp.Or(group.err, row.groupError())
-			group.events = append(group.events, row.eventsOf(subject)...)
+			group.add(&row, subject)
 		}
 	})
 }
@@ -484,7 +507,8 @@ func (r *Row) eventsOf(subject string) []*consentv1.Event {
 }
 
 // Events returns the person's events from all rows, in row order. It returns an error if any of the
-// person's rows is invalid, because that row may contain a withdrawal.
+// person's rows is invalid, because that row may contain a withdrawal, and ErrTooManyEvents if the
+// events weren't kept.
 func (g *SubjectGroups) Events(row Row) ([]*consentv1.Event, error) {
 	g.addFirst(row)
 	if err := row.undecided(); err != nil {

@@ -19,7 +19,7 @@ type recordSource interface {
 type tableRows struct {
 	records       recordSource
 	file          *file
-	optOutColumns []column // opt-out columns that may list other people's addresses
+	optOutColumns []column // opt-out columns that may list other people's addresses, in order
 
 	subjects *subjectReader  // parses a row's id; nil while the columns are being analyzed
 	escaped  []subjectReader // id columns whose spreadsheet escape (a leading ') is removed
@@ -188,7 +188,7 @@ func (t *tableRows) readByLayout(row *Row, cells []string) {
 	var denials []*consentv1.Event
 	own := slices.Clone(cells)
 	for c, cell := range cells {
-		isOptOutColumn := slices.Contains(t.optOutColumns, column(c))
+		_, isOptOutColumn := slices.BinarySearch(t.optOutColumns, column(c))
 		if !isOptOutColumn && (row.Subject != "" || !deniesAddress(cell)) {
 			continue
 		}

@@ -247,21 +247,32 @@ func (d *codePageDecoder) Transform(dst, src []byte, atEOF bool) (written, read 
 	return written, read, transform.ErrShortDst
 }
 
+// Traits are the properties of a text that Validate finds beside its encoding.
+type Traits struct {
+	HasBOM    bool // starts with a byte order mark
+	HasLoneCR bool // has a carriage return without a line feed
+}
+
 // Validate reads a file to its end, and returns an error unless it is plain text that Decode
-// accepts. It returns the encoding in which to write a copy, and whether the file has a byte order
-// mark.
-func Validate(in io.Reader, name string) (_ string, hasBOM bool, _ error) {
+// accepts. It returns the encoding in which to write a copy.
+func Validate(in io.Reader, name string) (string, Traits, error) {
 	text := newCheckedText(in, name)
 	start, err := text.file.Peek(SampleBytes)
 	if err != nil && !errors.Is(err, io.EOF) {
-		return "", false, err
+		return "", Traits{}, err
 	}
 	if err := CheckSignature(start); err != nil {
-		return "", false, err
+		return "", Traits{}, err
 	}
 
-	_, err = io.Copy(io.Discard, text)
-	return text.found.Encoding, text.found.HasBOM, err
+	buffered := bufio.NewReader(text)
+	hasLoneCR, err := findLoneCR(buffered)
+	if err != nil {
+		return "", Traits{}, err
+	}
+
+	_, err = io.Copy(io.Discard, buffered)
+	return text.found.Encoding, Traits{HasBOM: text.found.HasBOM, HasLoneCR: hasLoneCR}, err
 }
 
 // NewEncoder returns a writer that converts UTF-8 to the named encoding, or nil for UTF8. UTF16

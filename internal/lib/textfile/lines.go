@@ -156,13 +156,14 @@ func HasCRLineEnds(start []byte) bool {
 	return single > others
 }
 
-// HasLoneCR consumes the input, and reports whether it has a carriage return without a line feed.
-func (l *Lines) HasLoneCR() (bool, error) {
+// findLoneCR reads up to the first carriage return without a line feed, and reports whether there
+// is one.
+func findLoneCR(in *bufio.Reader) (bool, error) {
 	for {
-		_, err := l.in.ReadSlice('\r')
+		_, err := in.ReadSlice('\r')
 		switch {
 		case err == nil:
-			if next, _ := l.in.Peek(1); string(next) != "\n" {
+			if next, _ := in.Peek(1); string(next) != "\n" {
 				return true, nil
 			}
 		case errors.Is(err, io.EOF):

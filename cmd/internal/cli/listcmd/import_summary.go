@@ -199,7 +199,8 @@ func (l *fileOutput) printColumns(w io.Writer) {
 		byMeaning[column.Meaning] = append(byMeaning[column.Meaning], column.Column)
 	}
 	for _, column := range l.Columns {
-		if names := byMeaning[column.Meaning]; names[0] == column.Column {
+		if names, isPending := byMeaning[column.Meaning]; isPending {
+			delete(byMeaning, column.Meaning)
 			fmt.Fprintf(w, "  %s\t%s\n", plainMeaning.Replace(column.Meaning),
 				cli.OneLine(strings.Join(names, ", ")))
 		}
