@@ -199,3 +199,49 @@ func TestCheckPeopleOnBusyServer(t *testing.T) {
 		}
 	})
 }
+
+// TestCheckPeopleWithManyAliases gives "guest" as many aliases as a person may have, and one more.
+// The last alias has opted out. Long aliases exceed the size of a request before that limit.
+func TestCheckPeopleWithManyAliases(t *testing.T) {
+	c := newFixture(t, 1).dial(t)
+	_, err := c.Write(t.Context(), &consentv1.WriteEventsRequest{Events: []*consentv1.Event{{
+		Subject: "z-cookie", Kind: consentv1.EventKind_EVENT_KIND_SUPPRESSED,
+	}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for name, tt := range map[string]struct {
+		format  string
+		aliases int
+		want    consent.Reason
+	}{
+		"at the limit":    {"cookie-%d", checkcore.MaxPersonAliases, consent.ReasonSuppressed},
+		"above the limit": {"cookie-%d", checkcore.MaxPersonAliases + 1, 0},
+		"long aliases":    {"cookie-%0240d", 20_000, consent.ReasonSuppressed},
+	} {
+		guest := []byte("guest z-cookie")
+		for i := range tt.aliases - 1 {
+			guest = fmt.Appendf(guest, " "+tt.format, i+1)
+		}
+
+		var got []consent.Reason
+		people := peopleOf("anna a", string(guest), "ben b", "guest")
+		for chunk, err := range c.CheckPeople(t.Context(), Segment{Permission: newsletter}, people) {
+			if err != nil {
+				t.Fatalf("%s: CheckPeople() = %v", name, err)
+			}
+			for i := range chunk.Asked() {
+				got = append(got, chunk.Reason(i))
+				if tooMany := chunk.HasTooManyAliases(i); tooMany != (chunk.Reason(i) == 0) {
+					t.Errorf("%s: HasTooManyAliases(%d) = %t, want %t", name, i, tooMany, !tooMany)
+				}
+			}
+		}
+
+		want := []consent.Reason{consent.ReasonNoConsent, tt.want, consent.ReasonNoConsent, tt.want}
+		if diff := cmp.Diff(want, got); diff != "" {
+			t.Errorf("%s: reasons mismatch (-want +got):\n%s", name, diff)
+		}
+	}
+}

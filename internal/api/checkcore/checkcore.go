@@ -10,6 +10,9 @@ const (
 	MaxPermissions = 64
 	// MaxQuestions is the maximum number of checks in a batch.
 	MaxQuestions = 10_000
+	// MaxPersonAliases is the maximum number of aliases that the rows of a list may give one id.
+	// They fill one batch.
+	MaxPersonAliases = MaxQuestions * MaxAliases
 )
 
 // MaxListIDs is the maximum size of a batch or segment that is treated as online traffic (a "small

@@ -4,17 +4,42 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
 	"sync"
 
 	"github.com/consentd/consentd/consent/subjectid"
+	"github.com/consentd/consentd/internal/api/checkcore"
 	"github.com/consentd/consentd/lists"
 )
 
 var errOtherRow = errors.New(
 	"another row of this person is invalid, so an opt-out could be missed")
+
+// ErrTooManyAliases rejects the rows of an id whose aliases exceed checkcore.MaxPersonAliases.
+var ErrTooManyAliases = fmt.Errorf("the id has over %d aliases, so it can't be checked: remove "+
+	"the rows of shared ids such as \"guest\"", checkcore.MaxPersonAliases)
+
+// SharedIDs remembers the ids that have too many aliases or events. Each of them fails thousands of
+// rows, of which only the first is worth a message. The zero value is ready to use.
+type SharedIDs struct{ isSeen map[string]bool }
+
+// IsRepeat notes a rejected row, and reports whether an earlier row had the same shared id.
+func (s *SharedIDs) IsRepeat(subject string, rejected error) bool {
+	if !errors.Is(rejected, ErrTooManyAliases) && !errors.Is(rejected, lists.ErrTooManyEvents) {
+		return false
+	}
+	if s.isSeen == nil {
+		s.isSeen = map[string]bool{}
+	}
+
+	key := personKey(subject)
+	isRepeat := s.isSeen[key]
+	s.isSeen[key] = true
+	return isRepeat
+}
 
 // person holds the aliases from all rows of one subject. An opt-out under any of them applies
 // to each of these rows.
@@ -91,6 +116,8 @@ func (a *Auditor) setAliases(ctx context.Context, row *Row) (err error) {
 	case p == nil:
 	case p.unusable:
 		row.Rejected = errOtherRow
+	case len(p.ids) > checkcore.MaxPersonAliases:
+		row.Rejected = ErrTooManyAliases
 	case len(p.ids) <= maxAliases:
 		row.aliases = p.ids
 	default:

@@ -396,8 +396,11 @@ func (s *segment) run(ctx context.Context, server *client.Client, furtherIDs boo
 			if row.unescaped != nil {
 				reason, rechecked = rechecked[0], rechecked[1:]
 			}
-			if reason == 0 && row.err == nil {
-				row.err = errOtherRow
+			if chunk.HasTooManyAliases(i) {
+				row.err = cmp.Or(row.err, listaudit.ErrTooManyAliases)
+			}
+			if reason == 0 {
+				row.err = cmp.Or(row.err, errOtherRow)
 			}
 			if err := s.addRow(row, reason); err != nil {
 				return err
@@ -465,6 +468,10 @@ func (s *segment) nextRow() (waiting *segmentRow, furtherIDs []string, ok bool) 
 		return nil, nil, false
 	}
 
+	// With aliases, the queue holds the whole list, and append would grow it by only a quarter.
+	if len(s.unanswered) == cap(s.unanswered) {
+		s.unanswered = slices.Grow(s.unanswered, len(s.unanswered))
+	}
 	s.unanswered = append(s.unanswered, segmentRowOf(&row))
 	waiting = &s.unanswered[len(s.unanswered)-1]
 	if s.format == allowedRows {
@@ -527,6 +534,10 @@ func (s *segment) countRow(row *segmentRow) {
 
 	s.out.Unusable++
 	s.hasUnusableID = s.hasUnusableID || !row.lacksID()
+	if errors.Is(row.err, listaudit.ErrTooManyAliases) {
+		s.unusable.addShared(row)
+		return
+	}
 	s.unusable.add(row.file, row.line, row.err)
 }
 

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -215,5 +217,42 @@ func TestCommandsWarnOfGroupedAliases(t *testing.T) {
 		if strings.Contains(got.Stdout, "12,345") || strings.Count(got.Stderr, want) != 1 {
 			t.Errorf("%s = %+v, want a denial of 12,345 and one %q", command, got, want)
 		}
+	}
+}
+
+// TestTooManyAliasesFailOnlyTheirRows spreads 70,001 aliases of "guest" over rows from line 14 on.
+// The unusable rows before them use up the rows that segment names.
+func TestTooManyAliasesFailOnlyTheirRows(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t, 412)
+
+	list := []byte("user_id,device\nkept,411\n" + strings.Repeat("NULL,\n", 11) + "guest,d\n")
+	for row := range 700 {
+		list = fmt.Appendf(list, "guest,%s\n", numberedRows(fmt.Sprintf("d%d-%%d;", row), 100))
+	}
+	in := clitest.WriteFile(t, "in.csv", string(list)+"out,412\nlast,413\n")
+	ask := func(command string) clitest.Result {
+		return clitest.Ask(t, addr, append(strings.Fields(command), in, "--column", "user_id",
+			"--also-column", "device")...)
+	}
+
+	named := regexp.MustCompile(`in\.csv:14: (rejected: )?the id has over 70000 aliases`)
+	for _, command := range filters[:3] {
+		got := ask(command)
+		isNamedOnce := named.MatchString(got.Stderr) && strings.Count(got.Stderr, " 70000 ") == 1
+		if got.Code != cli.ExitDone || !isNamedOnce {
+			t.Errorf("%s exits with %d and prints %.2000q, want success and only line 14", command,
+				got.Code, got.Stderr)
+		}
+		rows := strings.Fields(got.Stdout)
+		if want := []string{"user_id,device", "kept,411", "last,413"}; !slices.Equal(rows, want) {
+			t.Errorf("%s wrote %.50q, want %q", command, rows, want)
+		}
+	}
+
+	// An opt-out time needs only the ids of one row, so the limit doesn't apply.
+	got := ask("segment reco --opt-out-times --in")
+	if got.Code != cli.ExitDone || !strings.Contains(got.Stdout, "\nout,") {
+		t.Errorf("--opt-out-times = %+v, want a time for the id \"out\"", got)
 	}
 }

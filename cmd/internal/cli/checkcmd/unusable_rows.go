@@ -5,6 +5,7 @@ import (
 	"errors"
 	"strings"
 
+	"github.com/consentd/consentd/cmd/internal/backoffice/listaudit"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/lists"
@@ -25,18 +26,34 @@ type messenger interface {
 type unusableRows struct {
 	to    messenger
 	count int
+	named int // the rows that were reported
+
+	sharedIDs listaudit.SharedIDs
 }
 
 func (u *unusableRows) add(file string, line int, err error) {
 	u.count++
-	if u.count <= maxNamedRows {
-		u.to.Messagef("%s:%d: %s", file, line, err)
+	if u.named < maxNamedRows {
+		u.name(file, line, err)
 	}
+}
+
+// addShared counts a row whose id has too many aliases, and reports the first row of each such id.
+func (u *unusableRows) addShared(row *segmentRow) {
+	u.count++
+	if !u.sharedIDs.IsRepeat(row.subject, row.err) {
+		u.name(row.file, row.line, row.err)
+	}
+}
+
+func (u *unusableRows) name(file string, line int, err error) {
+	u.named++
+	u.to.Messagef("%s:%d: %s", file, line, err)
 }
 
 // reportRest prints the number of unreported rows, and how to see them.
 func (u *unusableRows) reportRest() {
-	if rest := u.count - maxNamedRows; rest > 0 {
+	if rest := u.count - u.named; rest > 0 {
 		u.to.Messagef("consentd: skipped %s with errors. For details, run "+
 			"'consentd segment --only all --out FILE.csv'", wording.CountOf(rest, "more row"))
 	}

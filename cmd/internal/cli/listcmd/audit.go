@@ -284,6 +284,8 @@ type auditRun struct {
 	out      *AuditOutput
 	notes    auditNotes
 	presumed listaudit.Presumed
+
+	sharedIDs listaudit.SharedIDs
 }
 
 // add counts a row, reports it if it was rejected or only partly used, and writes it to the output.
@@ -303,6 +305,8 @@ func (r *auditRun) add(row *listaudit.Row, done, total int64) error {
 		if row.LeftOut != nil {
 			r.progress.Messagef("%s", partialText(row.Row))
 		}
+	case r.sharedIDs.IsRepeat(row.Subject, row.Rejected):
+		// The id's first row was reported.
 	case rowReason(row.Rejected) != leftOut:
 		withSameQuestion := r.notes.open.add(row.Row, row.Rejected, r.flags.answers)
 		if withSameQuestion <= maxShownRows {
