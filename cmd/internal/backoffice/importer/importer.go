@@ -87,6 +87,9 @@ type Summary struct {
 	// IsRestored is set if a backup was restored during the import. Consents imported before the
 	// restore are then missing.
 	IsRestored bool
+	// IsInDoubt is set if the import failed after it may have sent rows. The server may then have
+	// written more rows than Counts says.
+	IsInDoubt bool
 	// Done and Total report read progress. See lists.Reader.Progress.
 	Done, Total int64
 }
@@ -179,6 +182,10 @@ func Import(
 	}) {
 		if ended, is := errors.AsType[*client.ImportError](err); is {
 			r.summary.Number = ended.Number
+
+			// Several batches are in flight, so even a definite error doesn't speak for all rows.
+			hasBegun := ended.Number != 0 || ended.Acknowledged > 0 || ended.Unknown
+			r.summary.IsInDoubt = hasBegun && !o.ValidateOnly
 			ended.Acknowledged = lists.RowPosition(ended.Acknowledged)
 		}
 		if failed = err; err != nil {

@@ -137,7 +137,8 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 		Tenant:       i.cli.NamedTenant(),
 		ValidateOnly: dryRun,
 		Interrupted: func(error) {
-			i.progress.Messagef("consentd: connection lost, resuming at row %d", out.Rows+1)
+			i.progress.Messagef("consentd: connection lost, resuming at row %d. Rows that were "+
+				"written just before count as unchanged", out.Rows+1)
 		},
 	}, i.add)
 	out.Counts = summary.Counts
@@ -148,7 +149,7 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 
 	i.reportUncovered()
 	if failed != nil {
-		i.reportFailure()
+		i.reportFailure(summary.IsInDoubt)
 		return failed
 	}
 
@@ -188,11 +189,15 @@ func (i *importRun) reportUncovered() {
 }
 
 // reportFailure prints how far a failed import got, and how to retry or undo it.
-func (i *importRun) reportFailure() {
+func (i *importRun) reportFailure(isInDoubt bool) {
 	out := &i.out
-	if out.Rows > 0 && !i.flags.dryRun {
-		i.cli.Messagef("consentd: import failed (rows processed: %d, written: %d): it is safe to "+
-			"retry", out.Rows, out.Written)
+	doubt := ""
+	if isInDoubt {
+		doubt = "more rows may have been written, opt-outs may be missing, and "
+	}
+	if isInDoubt || (out.Rows > 0 && !i.flags.dryRun) {
+		i.cli.Messagef("consentd: import failed (rows processed: %d, written: %d): %sit is safe "+
+			"to retry", out.Rows, out.Written, doubt)
 	}
 	if out.Number != 0 {
 		i.cli.Messagef("consentd: to undo the partial import, run the command again with "+

@@ -4,10 +4,13 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/consentd/consentd/cmd/internal/backoffice/importer"
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -215,5 +218,87 @@ func TestUndoAdmitsGaps(t *testing.T) {
 		if warns := strings.Contains(got.Stderr, "too old"); warns != isUndo {
 			t.Errorf("import --undo %s warns = %t, want %t", flags, warns, isUndo)
 		}
+	}
+}
+
+// lossyServer applies every call, and then loses its first response with the given error.
+type lossyServer struct {
+	importServer
+	loss   error
+	isLost atomic.Bool
+}
+
+func (s *lossyServer) ImportEvents(stream consentv1.RecordService_ImportEventsServer) error {
+	for range 2 { // the options and the first rows
+		if _, err := stream.Recv(); err != nil {
+			return err
+		}
+	}
+	return s.loss
+}
+
+func (s *lossyServer) UndoImport(
+	context.Context, *consentv1.UndoImportRequest,
+) (*consentv1.UndoImportResponse, error) {
+	if !s.isLost.Swap(true) {
+		return nil, s.loss
+	}
+	return &consentv1.UndoImportResponse{
+		Revision:          "AQAAAAAAAAAFAAAAAAAAAAc",
+		AllChecksCompared: true,
+	}, nil
+}
+
+// TestLostResponseIsAdmitted checks that neither an import nor an undo counts a lost response as
+// "nothing happened".
+func TestLostResponseIsAdmitted(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		name, args string
+		loss       codes.Code
+		code       int
+		want       string
+	}{
+		{"import", "- --format ndjson", codes.Canceled, cli.ExitFailed,
+			"more rows may have been written"},
+		{"undo", "--undo 1", codes.Canceled, cli.ExitFailed, "may be partly or wholly undone"},
+		{"retried undo", "--undo 1", codes.Unavailable, cli.ExitDone,
+			"the number of changes is unknown"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			server := &lossyServer{loss: status.Error(tt.loss, "the connection broke")}
+			addr := clitest.StartFake(t, func(s *grpc.Server) {
+				consentv1.RegisterRecordServiceServer(s, server)
+			})
+
+			got := clitest.Call{
+				Args:  strings.Fields("import --addr " + addr + " " + tt.args),
+				Stdin: clitest.EventLines("s", 1),
+			}.Run(t)
+			if got.Code != tt.code || !strings.Contains(got.Stdout+got.Stderr, tt.want) {
+				t.Errorf("import %s = %+v, want code %d and %q", tt.args, got, tt.code, tt.want)
+			}
+		})
+	}
+}
+
+// TestUndoNamesOtherAttempt imports the start of a list, as an interrupted import does, and then
+// the whole list. Undoing the second import must name the first, whose rows stay.
+func TestUndoNamesOtherAttempt(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartShop(t)
+	importList := func(rows string) string {
+		return fmt.Sprint(clitest.Decode[ImportOutput](t, clitest.Must(t, addr, "import",
+			clitest.WriteFile(t, "list.csv", "Email\n"+rows), "--permission", "newsletter/email",
+			"--all-rows", "withdrawn", "-o", "json")).Number)
+	}
+	first := importList("anna@example.com\n")
+	second := importList("anna@example.com\nberta@example.com\n")
+
+	if got := clitest.Must(t, addr, "import", "--undo", second); !strings.Contains(got, first) {
+		t.Errorf("import --undo of the second attempt = %q, want it to name %s", got, first)
+	}
+	if got := clitest.Must(t, addr, "import", "--undo", first); strings.Contains(got, "note:") {
+		t.Errorf("import --undo of the last attempt = %q, want no note", got)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/backoffice/importer"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/rules/impact"
@@ -111,6 +112,10 @@ func Run(
 	})
 	progress.Clear()
 	if err != nil && undone.Subjects == 0 {
+		if !statesOutcome(err) {
+			c.Messagef("consentd: import %d may be partly or wholly undone: run the command again "+
+				"to finish", number)
+		}
 		return err
 	}
 
@@ -131,7 +136,42 @@ func Run(
 	var unnamed error
 	out.Later, unnamed = nameRows(undone.LaterRows)
 	err = errors.Join(err, unnamed)
-	return errors.Join(c.Print(out, out.table), err)
+	return errors.Join(c.Print(out, func(w io.Writer) {
+		out.table(w)
+		if out.Complete {
+			printNeighbors(ctx, w, c, server.Client, number)
+		}
+	}), err)
+}
+
+// statesOutcome reports whether an undo's error says what the server has done.
+func statesOutcome(err error) bool {
+	return slices.ContainsFunc([]error{
+		consent.ErrUnknownImport, consent.ErrLongHistory,
+		client.ErrPermissionDenied, client.ErrUnauthenticated, client.ErrInvalid,
+	}, func(cause error) bool { return errors.Is(err, cause) })
+}
+
+// printNeighbors lists the imports that may be other attempts of an undone import.
+func printNeighbors(
+	ctx context.Context, w io.Writer, c *cli.Context, server *client.Client, number uint64,
+) {
+	ctx, cancel := context.WithTimeout(cli.ExtraCall(ctx), c.Timeout)
+	defer cancel()
+	neighbors, err := importer.Neighbors(ctx, server, c.NamedTenant(), number)
+	if err != nil {
+		text, _ := c.ErrorText(err)
+		c.Messagef("consentd: warning: failed to list the other imports, whose rows stay: %s", text)
+	}
+
+	if len(neighbors) > 0 {
+		fmt.Fprintln(w, "note: rows that another import recorded stay, even if it was "+
+			"interrupted. Undo one of these only if it had the same list:")
+	}
+	for _, listed := range neighbors {
+		fmt.Fprintf(w, "  --undo %d (%s)\n", listed.GetNumber(),
+			cli.TimeText(listed.GetBeganAt().AsTime()))
+	}
 }
 
 // changesOf sums up changed decisions by permission.
@@ -190,20 +230,29 @@ func (out *Output) printPermissions(w io.Writer) {
 }
 
 func (out *Output) table(w io.Writer) {
+	// A response that was lost has taken its counts with it.
+	atLeast := ""
+	if out.Changes.Incomplete {
+		atLeast = "at least "
+	}
+	ids := atLeast + wording.CountOf(out.Subjects, "id")
+
 	switch {
+	case out.Subjects == 0 && out.Changes.Incomplete:
+		fmt.Fprintf(w, "import %d was undone, but the number of changes is unknown\n", out.Number)
+		return
 	case out.Subjects == 0:
 		fmt.Fprintf(w, "import %d was undone, but nothing changed: events shared with earlier "+
 			"imports are kept\n", out.Number)
 		return
 	case out.Complete:
-		fmt.Fprintf(w, "import %d was undone for %s\n", out.Number,
-			wording.CountOf(out.Subjects, "id"))
+		fmt.Fprintf(w, "import %d was undone for %s\n", out.Number, ids)
 	default:
 		fmt.Fprintf(w, "import %d was partly undone (%s so far): run the command again to "+
-			"finish\n",
-			out.Number, wording.CountOf(out.Subjects, "id"))
+			"finish\n", out.Number, ids)
 	}
-	fmt.Fprintf(w, "%s changed: %d now ALLOW, %d now DENY\n",
+
+	fmt.Fprintf(w, "%s%s changed: %d now ALLOW, %d now DENY\n", atLeast,
 		wording.CountOf(out.NowAllowed+out.NowDenied, "answer"), out.NowAllowed, out.NowDenied)
 	out.printPermissions(w)
 
