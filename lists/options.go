@@ -121,6 +121,9 @@ type Options struct {
 	// Undecided accepts a plain id list even without AllRows. Only its blocking events are read,
 	// and Schema.IsPlain is set.
 	Undecided bool
+	// ManyTexts raises the number of a column's distinct values that get a Question of their own
+	// from 1,000 to 100,000. The remaining values share the question OtherTexts.
+	ManyTexts bool
 	// NewConsents declares that consents without a timestamp were really given at Options.At. If it
 	// is false, their age is unknown, so they never override a blocking event, whenever it was
 	// recorded.
