@@ -105,17 +105,20 @@ type readList struct {
 }
 
 // showList shows the result of a check, or why there is none.
-func showList(r *request, c listCheck, _ *listCheck) error {
+func showList(r *request, c listCheck, shared *listCheck) error {
 	if c.stop != nil {
 		return r.redirect(c.path + "/running")
 	}
-	// There is no result to show for an undo, or for an import from an earlier session.
+	// An undo has no result, nor has an import whose session ended or whose last check was stopped.
 	if c.result == nil && c.err == nil {
-		return r.redirect(c.next)
+		return r.redirect(c.pathOfOutcome(len(c.recorded) - 1))
 	}
 	if c.err != nil {
 		return r.showUnreadList(&c)
 	}
+
+	// The user has left the progress page of a preview, which may be outdated when they return.
+	r.console.checks.update(func() { shared.preview = nil })
 
 	data := r.describeCheck(&c)
 	result := c.result
@@ -125,10 +128,10 @@ func showList(r *request, c listCheck, _ *listCheck) error {
 	}
 
 	// Don't offer to import events that have already been imported.
-	if c.hasImported(recordOptOuts) {
+	if data.hasImported(recordOptOuts) {
 		data.OptOuts, data.Bounces = 0, 0
 	}
-	if c.hasImported(recordAll) {
+	if data.hasImported(recordAll) {
 		data.Consents = 0
 	}
 
@@ -152,6 +155,10 @@ func showList(r *request, c listCheck, _ *listCheck) error {
 
 // showUnreadList shows why a check failed.
 func (r *request) showUnreadList(c *listCheck) error {
+	if errors.Is(c.err, client.ErrPermissionDenied) {
+		return c.err
+	}
+
 	data := r.describeCheck(c)
 	data.Detail = c.err.Error()
 	data.Unanswered = errors.As(c.err, new(*client.Error))

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -49,6 +50,7 @@ type listResult struct {
 	listPeople                      // the people that an import would record
 	others     map[string]peopleSet // people who opt out of another channel, keyed by channel
 	Missed     missedOptOuts
+	latest     latestEvents
 }
 
 // checkedList is a file or sheet that was read.
@@ -166,14 +168,57 @@ var idSeed = maphash.MakeSeed()
 
 // add adds an id, and reports whether it was new.
 func (s peopleSet) add(id string) bool {
+	key := hashID(id)
+	_, known := s[key]
+	s[key] = struct{}{}
+	return !known
+}
+
+// hashID returns the same hash for all spellings of an id.
+func hashID(id string) uint64 {
 	id = subjectid.Restored(id)
 	if form, usable := subjectid.Normalize(id, false); usable {
 		id = form
 	}
-	key := maphash.String(idSeed, id)
-	_, known := s[key]
-	s[key] = struct{}{}
-	return !known
+	return maphash.String(idSeed, id)
+}
+
+// latestEvents holds the times of each person's latest opt-out and consent in a list, in Unix
+// milliseconds, by hashed id. A missing event has the time 0.
+type latestEvents map[uint64]struct{ optOut, consent int64 }
+
+func (l latestEvents) add(row *lists.Row) {
+	if len(row.Events) == 0 {
+		return
+	}
+
+	key := hashID(row.Subject)
+	latest := l[key]
+	for _, e := range row.Events {
+		at := e.GetOccurredAt().AsTime().UnixMilli()
+		isBounce := e.GetKind() == consentv1.EventKind_EVENT_KIND_UNDELIVERABLE
+
+		switch {
+		case !row.IsCounted(e), isBounce:
+		case isConsent(e) && !e.GetUndated(): // an undated consent overrides no opt-out
+			latest.consent = max(latest.consent, at)
+		case importer.IsRefusal(e) && e.GetUndated():
+			latest.optOut = math.MaxInt64
+		case importer.IsRefusal(e):
+			latest.optOut = max(latest.optOut, at)
+		}
+	}
+	l[key] = latest
+}
+
+// resubscribed counts the people who opted out, and consented afterwards.
+func (l latestEvents) resubscribed() (count int) {
+	for _, latest := range l {
+		if latest.optOut != 0 && latest.consent > latest.optOut {
+			count++
+		}
+	}
+	return count
 }
 
 // listPeople groups the people in a list by the kind of their events.
@@ -220,7 +265,7 @@ func (c *Console) decide(ctx context.Context, check *listCheck) (*listResult, er
 	}
 	c.checks.update(func() {
 		check.rows, check.done = 0, 0
-		check.list, check.choices, check.changes = nil, nil, nil
+		check.list, check.choices, check.preview = nil, nil, nil
 	})
 
 	list, err := c.openList(ctx, check)
@@ -336,6 +381,7 @@ func newListResult(list *lists.Reader) *listResult {
 		people:     map[string][]string{},
 		listPeople: newListPeople(),
 		others:     map[string]peopleSet{},
+		latest:     latestEvents{},
 	}
 	for _, schema := range list.Schemas() {
 		result.lists = append(result.lists,
@@ -400,6 +446,7 @@ func (r *listResult) add(row *listaudit.Row) {
 
 	if row.Err == nil {
 		r.listPeople.add(&row.Row)
+		r.latest.add(&row.Row)
 		for _, channel := range row.OtherChannels {
 			if r.others[channel] == nil {
 				r.others[channel] = peopleSet{}

@@ -2,6 +2,9 @@ package console
 
 import (
 	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
 	"maps"
 	"net/http"
 	"path"
@@ -14,12 +17,30 @@ import (
 	"github.com/consentd/consentd/lists"
 )
 
+// listPreview holds the changes that importing a part of a list would make. The records may change
+// at any time, so a preview is shown only once.
+type listPreview struct {
+	part    string // recordAll or recordOptOuts
+	changes *importer.Changes
+}
+
+// digestOf returns a fingerprint of changes.
+func digestOf(changes *importer.Changes) string {
+	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%#v", *changes)))
+}
+
 // recordData is the template data for an import preview.
 type recordData struct {
 	listData
 	Part     string
 	Sequence int // number of earlier imports; detects a duplicate submission
+	Revision int // see confirmation
+	Digest   string
 	Ways     []deniedChannel
+
+	IsAskedAgain bool // the last import recorded nothing, because its preview was outdated
+	// Resubscribed counts the people whose opt-out would be recorded without their later consent.
+	Resubscribed int
 
 	Changes []listChange
 	// Blocked lists the ids that would lose a permission because of a purchased list. "" stands for
@@ -47,31 +68,44 @@ type deniedChannel struct {
 // decisions in a background task.
 func previewList(r *request, now listCheck, check *listCheck) error {
 	part := path.Base(r.URL.Path)
-	changes := now.changes[part]
 	switch {
 	case now.stop != nil:
 		return r.redirect(now.path + "/running")
 	case now.result == nil, now.result.IsUnclear:
 		return r.redirect(now.path)
-	case now.hasImported(part):
-		// The user navigated back to the preview after the import.
-		return r.render(http.StatusOK, "list-record-done", r.describeCheck(&now))
-	case changes == nil && now.files != nil:
-		return r.beginComparison(&now, check, part)
 	}
 
-	words := r.words(0)
 	data := recordData{
 		listData: r.describeCheck(&now),
 		Part:     part,
 		Sequence: len(now.recorded),
-		Ways:     deniedChannels(words, now.result.others),
+		Revision: now.revision,
 	}
+	changes := &importer.Changes{Incomplete: true}
+	switch {
+	case data.hasImported(part):
+		// The user navigated back to the preview after the import.
+		return r.render(http.StatusOK, "list-record-done", data)
+	case now.preview != nil && now.preview.part == part:
+		changes = now.preview.changes
+	case now.files != nil:
+		return r.beginComparison(check, part)
+	}
+
+	// The progress page's script fetches the preview before it navigates there.
+	if r.Header.Get("Sec-Fetch-Dest") != "empty" {
+		r.console.checks.update(func() { check.preview = nil })
+	}
+
+	words := r.words(0)
+	data.Ways = deniedChannels(words, now.result.others)
+	data.setChanges(words, changes)
 	if part == recordOptOuts {
 		data.Consents = 0
+		data.Resubscribed = now.result.latest.resubscribed()
 	}
-	if changes != nil {
-		data.setChanges(words, changes)
+	if n := len(now.recorded); n > 0 {
+		data.IsAskedAgain = errors.Is(now.recorded[n-1].err, errOutdatedPreview)
 	}
 	return r.render(http.StatusOK, "list-record", data)
 }
@@ -92,6 +126,7 @@ func deniedChannels(words *people.Renderer, byChannel map[string]peopleSet) (way
 
 // setChanges fills in the changed decisions, in policy order.
 func (data *recordData) setChanges(words *people.Renderer, changes *importer.Changes) {
+	data.Digest = digestOf(changes)
 	data.IsUnclear = changes.Incomplete
 	data.Blocked = changes.Blocked
 
@@ -113,18 +148,23 @@ func (data *recordData) setChanges(words *people.Renderer, changes *importer.Cha
 }
 
 // beginComparison starts the comparison, and redirects to the progress page.
-func (r *request) beginComparison(now, check *listCheck, part string) error {
+func (r *request) beginComparison(check *listCheck, part string) error {
 	checks := &r.console.checks
 	ctx, err := checks.reserve(r.session.ended, check)
 	if err != nil {
 		return err
 	}
-	checks.update(func() { check.task, check.rows, check.done = "", 0, 0 })
+	now := checks.snapshot(check)
+
+	progress := func(rows int, done float64) {
+		checks.update(func() { check.rows, check.done = rows, done })
+	}
+	progress(0, 0)
 
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		changes := r.console.compareList(ctx, now.upload, check, part)
+		changes := r.console.compareList(ctx, &now, part, progress)
 
 		checks.update(func() {
 			check.next = check.path
@@ -132,11 +172,7 @@ func (r *request) beginComparison(now, check *listCheck, part string) error {
 				return
 			}
 			check.next += "/" + part
-
-			// Copy on write, because concurrent requests may still be reading the old map.
-			known := map[string]*importer.Changes{part: changes}
-			maps.Copy(known, check.changes)
-			check.changes = known
+			check.preview = &listPreview{part, changes}
 		})
 		checks.release(check, nil, nil)
 	}()
@@ -153,9 +189,9 @@ func (r *request) beginComparison(now, check *listCheck, part string) error {
 // whole list (recordAll) or only its opt-outs (recordOptOuts). Changes.Blocked is limited to ids
 // from purchased lists. On error, the result is marked as incomplete.
 func (c *Console) compareList(
-	ctx context.Context, u upload, check *listCheck, part string,
+	ctx context.Context, check *listCheck, part string, progress func(rows int, done float64),
 ) *importer.Changes {
-	list, err := u.open(ctx, part)
+	list, err := check.open(ctx, part)
 	if err != nil {
 		return &importer.Changes{Incomplete: true}
 	}
@@ -164,7 +200,7 @@ func (c *Console) compareList(
 	bought := peopleSet{}
 	rows := 0
 	visit := func(row *lists.Row) {
-		if u.optionsOf(row.List).IsBought() {
+		if check.optionsOf(row.List).IsBought() {
 			for _, event := range row.Events {
 				bought.add(event.GetSubject())
 				bought.add("") // in Changes.Blocked, "" stands for linked ids outside the list
@@ -174,8 +210,7 @@ func (c *Console) compareList(
 		rows++
 		if rows%1000 == 0 {
 			done, total := list.Progress()
-			share := float64(done) / float64(max(1, total))
-			c.checks.update(func() { check.rows, check.done = rows, share })
+			progress(rows, float64(done)/float64(max(1, total)))
 		}
 	}
 

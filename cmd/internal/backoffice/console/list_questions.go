@@ -6,6 +6,8 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"net/url"
 	"slices"
 	"strconv"
@@ -58,6 +60,8 @@ type listChoice struct {
 	Field, Given string
 	// IsOther is set if the value defaults to the bulk answer for columnTexts.Others.
 	IsOther bool
+	// IsBrief is set if the form asks only whether the value is an opt-out.
+	IsBrief bool
 }
 
 // IsDate reports whether the choice asks what the dates in a column mean.
@@ -68,7 +72,8 @@ func (c listChoice) IsDate() bool {
 // mayDeny reports whether a cell value may be an opt-out, in which case the user must classify it
 // individually.
 func mayDeny(c lists.Choice) bool {
-	return proposesOptOut(c) || c.Questions[0].IsNo()
+	isUnseen := c.Questions[0].Value == lists.OtherTexts
+	return proposesOptOut(c) || c.Questions[0].IsNo() || isUnseen
 }
 
 // proposesOptOut reports whether the proposed meaning of a value is an opt-out.
@@ -143,10 +148,16 @@ func (t *columnTexts) join() {
 	// Preselect an answer for an individual value only if it differs from the answer for all
 	// values.
 	for i := range t.Others {
-		t.Others[i].IsOther = true
-		if t.Others[i].Given == t.Given {
-			t.Others[i].Given = ""
+		other := &t.Others[i]
+		other.IsOther = true
+		if other.Given == t.Given {
+			other.Given = ""
 		}
+
+		// A browser can't handle a menu for each of 100,000 values.
+		const maxMenus = 1000
+		checkboxAnswers := []string{"", nothing, string(lists.WantsNoMail)}
+		other.IsBrief = i >= maxMenus && slices.Contains(checkboxAnswers, other.Given)
 	}
 }
 
@@ -217,7 +228,7 @@ func (c *listCheck) newQuestions(list string, language int) listQuestions {
 	}
 
 	if !q.Options.At.IsZero() {
-		q.At = q.Options.At.Format(time.DateOnly)
+		q.At = q.Options.At.In(cmp.Or(q.Options.Zone, time.UTC)).Format(time.DateOnly)
 	}
 	q.Options.NoticeVersion = cmp.Or(q.Options.NoticeVersion, c.notice)
 	return q
@@ -330,24 +341,60 @@ func asksTheSame(answered, other *lists.Choice) bool {
 		return false
 	}
 
-	textOf := func(q lists.Question) string {
-		if other.Column == lists.TitleColumn {
-			return strings.Trim(q.Value, "0123456789 ")
-		}
-		return q.Value
-	}
 	isNew := func(q lists.Question) bool {
 		return !slices.ContainsFunc(answered.Questions, func(known lists.Question) bool {
-			return textOf(known) == textOf(q)
+			return sharedText(known) == sharedText(q)
 		})
 	}
 	return !slices.ContainsFunc(other.Questions, isNew)
 }
 
+// sharedText returns the part of a question's value that asksTheSame compares.
+func sharedText(q lists.Question) string {
+	if q.Column == lists.TitleColumn {
+		return strings.Trim(q.Value, "0123456789 ")
+	}
+	return q.Value
+}
+
+// choiceKey is equal for two choices if asksTheSame may accept them.
+type choiceKey struct{ file, column, text string }
+
+// keyIn returns the key that c would have in the given file.
+func keyIn(file string, c *lists.Choice) choiceKey {
+	if c.HasRemarks {
+		return choiceKey{file, c.Column, sharedText(c.Questions[0])}
+	}
+	return choiceKey{file: file, column: c.Column}
+}
+
+var errAnswersCut = &mistakeError{
+	"The answers didn't arrive completely: send them again",
+	"Die Antworten kamen nicht vollständig an: bitte noch einmal senden",
+}
+
+// readAnswers sets r.PostForm. It avoids ParseForm, which accepts only 10,000 fields.
+func (r *request) readAnswers() error {
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return errAnswersCut
+	}
+
+	r.PostForm = url.Values{}
+	for pair := range strings.SplitSeq(string(body), "&") {
+		field, err := url.ParseQuery(pair)
+		if err != nil {
+			return errAnswersCut
+		}
+		maps.Copy(r.PostForm, field)
+	}
+	return nil
+}
+
 // answerList rechecks a list using the submitted form.
 func answerList(r *request, _ listCheck, c *listCheck) error {
-	if err := r.ParseForm(); err != nil {
-		return errListCut
+	if err := r.readAnswers(); err != nil {
+		return err
 	}
 	ctx, err := r.console.checks.reserve(r.session.ended, c)
 	if err != nil {
@@ -363,6 +410,9 @@ func answerList(r *request, _ listCheck, c *listCheck) error {
 	r.console.checks.update(func() {
 		c.upload = changed
 		c.next = c.path
+
+		// The old result doesn't match the new answers, even if their check is stopped.
+		c.result, c.err = nil, nil
 	})
 	go r.console.check(ctx, c)
 	return r.redirect(c.path + "/running")
@@ -372,6 +422,7 @@ func answerList(r *request, _ listCheck, c *listCheck) error {
 // have marked c as running, with listChecks.reserve.
 func (r *request) answeredUpload(c *listCheck) (upload, error) {
 	changed := c.upload
+	changed.revision++
 	changed.newIDs = c.newIDs || r.PostForm.Has("new_ids")
 	if answer := r.PostForm.Get("old_opt_outs"); answer != "" {
 		changed.oldOptOuts = answer == "yes"
@@ -385,6 +436,11 @@ func (r *request) answeredUpload(c *listCheck) (upload, error) {
 			return upload{}, err
 		}
 
+		// The user has accepted, changed or cleared the suggested notice version.
+		if r.PostForm.Has("notice_version" + fields) {
+			changed.notice = 0
+		}
+
 		// A method set for the whole upload (a purchased list) overrides the per-list answer.
 		own.Method = cmp.Or(c.options.Method, own.Method)
 		changed.options.Lists[name] = own
@@ -394,13 +450,23 @@ func (r *request) answeredUpload(c *listCheck) (upload, error) {
 		return upload{}, errListForgotten
 	}
 
+	alike := map[choiceKey][]*lists.Choice{}
+	for i := range c.choices {
+		key := keyIn(c.choices[i].File, &c.choices[i])
+		alike[key] = append(alike[key], &c.choices[i])
+	}
+
 	changed.given = map[string]string{}
 	for _, choice := range c.choices {
 		field := answerField(choice)
-		given := r.answerTo(c, choice)
+		given := r.answerTo(&choice, alike[keyIn(r.answeringList(c, choice.File), &choice)])
 
 		answer, err := lists.ParseAnswer(given)
 		switch {
+		case err == nil && choice.HasRemarks:
+			// Choose would extend the answer about a number or code to its whole column.
+			changed.options.Answers.Set(c.list, choice.Questions[0], answer)
+			changed.given[field] = given
 		case err == nil || given == "only-no":
 			changed.options.Answers.Choose(c.list, choice, answer)
 			changed.given[field] = given
@@ -421,15 +487,14 @@ func (r *request) answeringList(c *listCheck, list string) string {
 	return list
 }
 
-// answerTo returns the form's answer to a choice, or "".
-func (r *request) answerTo(c *listCheck, choice lists.Choice) string {
-	asked := choice
-	if list := r.answeringList(c, choice.File); list != choice.File {
-		same := slices.IndexFunc(c.choices, func(other lists.Choice) bool {
-			return other.File == list && asksTheSame(&other, &choice)
-		})
-		if same >= 0 {
-			asked = c.choices[same]
+// answerTo returns the form's answer to a choice, or "". candidates are the choices of the
+// answering list that may ask the same.
+func (r *request) answerTo(choice *lists.Choice, candidates []*lists.Choice) string {
+	asked := *choice
+	for _, other := range candidates {
+		if other.File != choice.File && asksTheSame(other, choice) {
+			asked = *other
+			break
 		}
 	}
 
@@ -448,12 +513,14 @@ func (r *request) setListOptions(o *lists.Options, form url.Values, end string) 
 	for name, set := range map[string]func(string){
 		"column":     func(text string) { o.Column = text },
 		"encoding":   func(text string) { o.Encoding = text },
-		"country":    func(text string) { o.Country = strings.ToUpper(text) },
 		"source":     func(text string) { o.Source = text },
 		"proof":      func(text string) { o.Proof = text },
 		"confirmed":  func(text string) { o.Confirmed = text == "yes" },
 		"method":     func(text string) { o.Method = consentv1.Method(consentv1.Method_value[text]) },
 		"date_order": func(text string) { o.DateOrder, _ = lists.ParseDateOrder(text) },
+		"country": func(text string) {
+			o.Country = cmp.Or(strings.ToUpper(text), r.console.o.Country)
+		},
 		"notice_version": func(text string) {
 			version, _ := strconv.ParseUint(text, 10, 32)
 			o.NoticeVersion = uint32(version)
@@ -468,6 +535,9 @@ func (r *request) setListOptions(o *lists.Options, form url.Values, end string) 
 		}
 	}
 
+	if form.Has("at" + end) {
+		o.At, o.AtLatest = time.Time{}, time.Time{}
+	}
 	if at := form.Get("at" + end); at != "" {
 		read, err := r.parseTime(at)
 		if err != nil {

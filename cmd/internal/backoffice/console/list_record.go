@@ -3,12 +3,9 @@ package console
 import (
 	"context"
 	"errors"
-	"fmt"
-	"net/http"
 	"path"
 	"slices"
 	"strconv"
-	"sync/atomic"
 	"time"
 
 	"github.com/consentd/consentd/client"
@@ -30,12 +27,11 @@ const maxLater = 100
 type recordedList struct {
 	listPeople // people in the rows that the server accepted
 
-	part     string // recordAll, recordOptOuts or undoList
-	at       time.Time
-	number   uint64 // import number; 0 if the import can't be undone
-	summary  importer.Summary
-	err      error       // the error that stopped the operation
-	isUndone atomic.Bool // an undo of this import has started
+	confirmation
+	at      time.Time
+	number  uint64 // import number; 0 if the import can't be undone
+	summary importer.Summary
+	err     error // the error that stopped the operation
 
 	ignored *importer.IgnoredOptOuts // undated opt-outs that had no effect, or nil
 	// retracted has the ids of the first rows whose opt-outs equal a retracted event.
@@ -47,36 +43,79 @@ type recordedList struct {
 	later  []importer.LaterRow // undo only: rows with later events, which still apply
 }
 
+// confirmation identifies the operation that the user has confirmed.
+type confirmation struct {
+	part     string // recordAll, recordOptOuts or undoList
+	revision int    // the upload's revision in the preview
+	changes  string // digest of the changes in the preview
+}
+
+// errOutdatedPreview is returned if an import would no longer do what its preview showed.
+var errOutdatedPreview = errors.New("the preview is out of date")
+
 // recordList imports a checked list, or only its opt-outs. Duplicate form submissions are ignored.
 func recordList(r *request, now listCheck, c *listCheck) error {
-	// The sequence field is the import count at the time the form was rendered. A mismatch means a
-	// duplicate submission.
-	sent, err := strconv.Atoi(r.PostFormValue("sequence"))
-	switch {
-	case err != nil || now.stop != nil || sent != len(now.recorded):
-		return r.redirect(now.path + "/running")
-	case now.result == nil:
-		return errNotFound
-	case now.files == nil:
-		return errListForgotten
+	confirmed := confirmation{part: path.Base(r.URL.Path), changes: r.PostFormValue("changes")}
+	revision, revisionErr := strconv.Atoi(r.PostFormValue("revision"))
+	confirmed.revision = revision
+	sequence, sequenceErr := strconv.ParseUint(r.PostFormValue("sequence"), 10, 31)
+	if revisionErr != nil || sequenceErr != nil {
+		return r.redirect(r.URL.Path)
 	}
 
-	ctx, err := r.console.checks.reserve(r.console.closed, c)
-	if errors.Is(err, errOwnListRuns) && r.console.checks.isRunning(c) {
+	checks := &r.console.checks
+	ctx, err := checks.reserve(r.console.closed, c)
+	if errors.Is(err, errOwnListRuns) && checks.isRunning(c) {
 		// A duplicate submission, such as a double click, has already started the import.
 		return r.redirect(now.path + "/running")
 	}
 	if err != nil {
 		return err
 	}
-	if sent != len(c.recorded) {
-		// A duplicate submission has already completed the import.
-		r.console.checks.release(c, nil, nil)
-		return r.redirect(now.path + "/running")
+	now = checks.snapshot(c)
+
+	// The sequence field counts the imports that preceded the preview.
+	later := now.recorded[min(int(sequence), len(now.recorded)):]
+	isDuplicate := func(one *recordedList) bool { return one.confirmation == confirmed }
+	if at := slices.IndexFunc(later, isDuplicate); at >= 0 {
+		checks.release(c, nil, nil)
+		return r.redirect(now.pathOfOutcome(int(sequence) + at))
+	}
+	if now.files == nil {
+		checks.release(c, nil, nil)
+		return errListForgotten
 	}
 
-	into := &recordedList{part: path.Base(r.URL.Path), at: time.Now(), listPeople: newListPeople()}
-	return r.begin(c, into, func() { r.console.importList(ctx, c, &now.upload, into) })
+	into := &recordedList{confirmation: confirmed, at: time.Now(), listPeople: newListPeople()}
+	return r.begin(c, into, func() {
+		into.err = r.console.verifyPreview(ctx, &now, confirmed)
+		switch {
+		case into.err == nil:
+			r.console.importList(ctx, c, &now.upload, into)
+		case errors.Is(into.err, errOutdatedPreview) && now.result != nil:
+			checks.update(func() { c.next = c.path + "/" + confirmed.part })
+		}
+	})
+}
+
+// verifyPreview returns errOutdatedPreview unless the import does what the user has confirmed.
+func (c *Console) verifyPreview(
+	ctx context.Context, check *listCheck, confirmed confirmation,
+) error {
+	if check.result == nil || check.revision != confirmed.revision {
+		return errOutdatedPreview
+	}
+
+	// Opt-outs allow nobody, so they don't wait for a comparison, which may fail.
+	if confirmed.part == recordOptOuts {
+		return nil
+	}
+
+	changes := c.compareList(ctx, check, confirmed.part, func(int, float64) {})
+	if ctx.Err() == nil && digestOf(changes) != confirmed.changes {
+		return errOutdatedPreview
+	}
+	return ctx.Err()
 }
 
 // importList imports an upload, and updates the check's progress. The outcome needs no lock,
@@ -129,8 +168,8 @@ func (c *Console) importList(ctx context.Context, check *listCheck, u *upload, i
 func (r *request) begin(c *listCheck, about *recordedList, run func()) error {
 	r.console.checks.update(func() {
 		c.recorded = append(slices.Clone(c.recorded), about)
-		c.task, c.rows, c.done, c.changes = about.part, 0, 0, nil
-		c.next = fmt.Sprintf("%s/recorded/%d", c.path, len(c.recorded))
+		c.task, c.rows, c.done, c.preview = about.part, 0, 0, nil
+		c.next = c.pathOfOutcome(len(c.recorded) - 1)
 	})
 	r.session.countImport(1)
 	r.console.imports.Go(func() {
@@ -153,95 +192,4 @@ func (u *upload) open(ctx context.Context, part string) (*lists.Reader, error) {
 		}
 	}
 	return lists.OpenFiles(ctx, u.files, o)
-}
-
-// importData describes an import by this console, or an undo.
-type importData struct {
-	Path, Part, At             string // Path is the URL path of the result page
-	Number                     uint64
-	OptOuts, Bounces, Consents int // numbers of people
-	Written, Rejected          int // numbers of rows
-	IsUndone                   bool
-}
-
-// recordedLists describes the imports that were started from c.
-func (r *request) recordedLists(c *listCheck) (all []importData) {
-	for i, one := range c.recorded {
-		all = append(all, importData{
-			Path:     fmt.Sprintf("%s/recorded/%d", c.path, i+1),
-			Part:     one.part,
-			At:       r.words(0).Time(one.at),
-			Number:   one.number,
-			IsUndone: one.isUndone.Load(),
-			OptOuts:  len(one.refusals),
-			Bounces:  len(one.bounces),
-			Consents: len(one.consents),
-			Written:  one.summary.Written,
-			Rejected: one.summary.Rejected,
-		})
-	}
-	return all
-}
-
-// outcomeData is the template data for the result page of an import or undo.
-type outcomeData struct {
-	importData
-	List, Name string // List is the URL path of the check's result page, if any
-	Detail     string // why the operation stopped early
-	IsDenied   bool
-	Undone     uint64 // number of ids reverted
-	Later      []importer.LaterRow
-	MoreLater  bool
-	Ignored    *importer.IgnoredOptOuts
-
-	Retracted     []string // the ids of the first RetractedRows
-	RetractedRows int
-	MissedPhones  int // see recordedList.missedPhones
-	LostOptOuts   int // see importer.Counts.LostOptOuts
-}
-
-// MissesOptOuts reports whether an opt-out in the list isn't recorded, or has no effect.
-func (d outcomeData) MissesOptOuts() bool {
-	return d.Ignored != nil || d.RetractedRows+d.MissedPhones+d.LostOptOuts > 0
-}
-
-func showRecordedList(r *request, c listCheck, _ *listCheck) error {
-	if c.stop != nil {
-		return r.redirect(c.path + "/running")
-	}
-	n, err := strconv.Atoi(r.PathValue("number"))
-	if err != nil || n < 1 || n > len(c.recorded) {
-		return errNotFound
-	}
-	recorded := c.recorded[n-1]
-	data := outcomeData{
-		importData:    r.recordedLists(&c)[n-1],
-		Name:          c.name,
-		Undone:        recorded.undone.Subjects,
-		Later:         recorded.later[:min(len(recorded.later), maxLater)],
-		MoreLater:     len(recorded.later) > maxLater,
-		IsDenied:      errors.Is(recorded.err, client.ErrPermissionDenied),
-		Ignored:       recorded.ignored,
-		Retracted:     recorded.retracted,
-		RetractedRows: recorded.summary.StillRetracted,
-		MissedPhones:  recorded.missedPhones,
-		LostOptOuts:   recorded.summary.LostOptOuts,
-	}
-	if c.result != nil {
-		data.List = c.path
-	}
-	if recorded.err != nil {
-		data.Detail = recorded.err.Error()
-	}
-	return r.render(http.StatusOK, "list-recorded", data)
-}
-
-// hasImported reports whether the given part of the list has been imported since the last check,
-// and hasn't been undone.
-func (c *listCheck) hasImported(part string) bool {
-	return slices.ContainsFunc(c.recorded, func(one *recordedList) bool {
-		includesPart := one.part == part || one.part == recordAll
-		isRecorded := includesPart && !one.isUndone.Load() && one.err == nil
-		return isRecorded && !one.at.Before(c.result.at)
-	})
 }

@@ -412,7 +412,7 @@ func TestListIsImported(t *testing.T) {
 	if mayMail(t, c, "anna@example.com") || !mayMail(t, c, "berta@example.com") {
 		t.Error("wrong decisions after undoing the import, want anna denied and berta allowed")
 	}
-	b.get(page.path, http.StatusOK).mustHave(t, "and undone since", "Import this list")
+	b.get(page.path, http.StatusOK).mustHave(t, "The import is undone", "Import this list")
 }
 
 // TestListIsntImportedTwice checks that a session runs only one list operation at a time.

@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/consentd/consentd/cmd/internal/backoffice/importer"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules/event"
@@ -58,9 +57,7 @@ type listCheck struct {
 	err     error          // error from the last run that wasn't canceled
 
 	recorded []*recordedList // imports of this list, oldest first
-	// changes holds import previews, keyed by what to import, such as recordOptOuts. An import
-	// clears it.
-	changes map[string]*importer.Changes
+	preview  *listPreview    // a preview that hasn't been shown yet, or nil
 }
 
 // upload is an uploaded list with its options.
@@ -75,6 +72,7 @@ type upload struct {
 	newIDs       bool              // the user vouches for the format of the ids
 	oldOptOuts   bool              // see listaudit.Options.OldOptOuts
 	given        map[string]string // the user's answers, keyed by form field
+	revision     int               // number of times that the user has sent answers
 	// columns maps a list to its candidate id columns, if the id column is ambiguous.
 	columns map[string][]string
 }
@@ -210,7 +208,7 @@ func (l *listChecks) detachSession(c *listCheck) {
 	case len(c.recorded) == 0:
 		l.remove(c)
 	default:
-		c.files, c.list, c.result, c.choices, c.changes = nil, nil, nil, nil, nil
+		c.files, c.list, c.result, c.choices, c.preview = nil, nil, nil, nil, nil
 		c.expiry.Reset(sessionLength)
 	}
 }
@@ -231,6 +229,13 @@ func (l *listChecks) isRunning(c *listCheck) bool {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
 	return c.stop != nil
+}
+
+// snapshot returns a copy of a check. The upload of a reserved check doesn't change.
+func (l *listChecks) snapshot(c *listCheck) listCheck {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	return *c
 }
 
 // update calls change with the mutex held.
@@ -360,7 +365,9 @@ func (r *request) receiveList() (upload, error) {
 		MaxUnpacked:  maxUpload,
 		Answers:      &lists.Answers{},
 		Undecided:    true,
-		Country:      r.country(),
+		Country:      r.console.o.Country,
+		Zone:         r.console.listZone,
+		ManyTexts:    true,
 		Policy:       r.words(0).Policy(),
 		IgnoreBought: true,
 	}

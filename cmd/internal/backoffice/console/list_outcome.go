@@ -1,0 +1,206 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"slices"
+	"strconv"
+
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/internal/backoffice/importer"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// listState is the outcome of an import or undo. It selects the heading in the templates.
+type listState string
+
+const (
+	listRecorded     listState = "recorded"
+	listMissesOptOut listState = "missed"     // recorded, but an opt-out is lost or has no effect
+	listNotRecorded  listState = "nothing"    // the import ended before it sent a row
+	listInDoubt      listState = "doubt"      // the import ended early
+	listUnverified   listState = "unverified" // the server doesn't confirm a complete import
+	listUndone       listState = "undone"
+	listPartlyUndone listState = "partly undone"
+	listUndoInDoubt  listState = "undo doubt" // the undo ended early
+)
+
+// state returns the outcome, given the server's entry for the import. listed is nil if the server
+// doesn't answer, or has no such import. The server's entry comes first, because any caller may
+// have undone the import.
+func (l *recordedList) state(listed *consentv1.ListedImport) listState {
+	isUndo := l.part == undoList
+	hasSentNothing := !l.summary.IsInDoubt && l.summary.Revision == ""
+	missedOptOuts := l.summary.StillRetracted + l.summary.LostOptOuts + l.missedPhones
+
+	switch {
+	case listed.GetUndoneAt() != nil && listed.GetSubjects() > 0:
+		return listPartlyUndone
+	case listed.GetUndoneAt() != nil, isUndo && l.err == nil && listed == nil:
+		return listUndone
+	case isUndo:
+		return listUndoInDoubt
+	case l.err != nil && hasSentNothing:
+		return listNotRecorded
+	case l.err != nil, l.summary.IsRestored:
+		return listInDoubt
+	case listed == nil && l.number != 0:
+		return listUnverified
+	case l.ignored != nil, missedOptOuts > 0:
+		return listMissesOptOut
+	}
+	return listRecorded
+}
+
+// importData describes an import by this console, or an undo.
+type importData struct {
+	Path, Part, At             string // Path is the URL path of the result page
+	Number                     uint64
+	State                      listState
+	OptOuts, Bounces, Consents int // numbers of people
+	Rejected                   int // number of rows
+
+	isCurrent bool // the answers about the list haven't changed since the import
+}
+
+// IsComplete reports whether the import ran to its end, and still applies. Otherwise its counts say
+// nothing about the records.
+func (d importData) IsComplete() bool {
+	return d.State == listRecorded || d.State == listMissesOptOut
+}
+
+// recordedLists describes the imports that were started from c.
+func (r *request) recordedLists(c *listCheck) (all []importData) {
+	onServer := r.importsOnServer(c.recorded)
+	words := r.words(0)
+	for i, one := range c.recorded {
+		all = append(all, importData{
+			Path:      c.pathOfOutcome(i),
+			Part:      one.part,
+			At:        words.Time(one.at),
+			Number:    one.number,
+			State:     one.state(onServer[one.number]),
+			OptOuts:   len(one.refusals),
+			Bounces:   len(one.bounces),
+			Consents:  len(one.consents),
+			Rejected:  one.summary.Rejected,
+			isCurrent: one.revision == c.revision,
+		})
+	}
+	return all
+}
+
+// pathOfOutcome returns the URL path of the result page of c.recorded[index].
+func (c *listCheck) pathOfOutcome(index int) string {
+	return fmt.Sprintf("%s/recorded/%d", c.path, index+1)
+}
+
+// importsOnServer returns the server's entries for the given imports, by number. The result is
+// empty if the server doesn't answer.
+func (r *request) importsOnServer(recorded []*recordedList) map[uint64]*consentv1.ListedImport {
+	oldest := uint64(math.MaxUint64)
+	for _, one := range recorded {
+		if one.number != 0 {
+			oldest = min(oldest, one.number)
+		}
+	}
+	if oldest == math.MaxUint64 {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(r.Context(), r.console.o.AnswerTimeout)
+	defer cancel()
+	all, err := importer.Since(ctx, r.session.client, r.console.o.Tenant, oldest)
+	if err != nil {
+		r.console.o.Logger.Warn("failed to list the imports", "error", err)
+	}
+
+	byNumber := map[uint64]*consentv1.ListedImport{}
+	for _, listed := range all {
+		byNumber[listed.GetNumber()] = listed
+	}
+	return byNumber
+}
+
+// hasImported reports whether the given part of the list is recorded as the result shows it.
+func (d *listData) hasImported(part string) bool {
+	return slices.ContainsFunc(d.Recorded, func(one importData) bool {
+		includesPart := one.Part == part || one.Part == recordAll
+		return includesPart && one.isCurrent && one.IsComplete()
+	})
+}
+
+// outcomeData is the template data for the result page of an import or undo.
+type outcomeData struct {
+	importData
+	List, Name string // List is the URL path of the check's result page, if any
+	Detail     string // why the operation stopped early
+	IsDenied   bool
+	IsOutdated bool // see errOutdatedPreview
+
+	Ignored       *importer.IgnoredOptOuts
+	Retracted     []string // the ids of the first RetractedRows
+	RetractedRows int
+	MissedPhones  int // see recordedList.missedPhones
+	LostOptOuts   int // see importer.Counts.LostOptOuts
+
+	Undone    uint64 // number of ids reverted; 0 if it isn't known
+	Later     []importer.LaterRow
+	MoreLater bool
+	Neighbors []listedImport // see importer.Neighbors
+}
+
+func showRecordedList(r *request, c listCheck, _ *listCheck) error {
+	if c.stop != nil {
+		return r.redirect(c.path + "/running")
+	}
+	n, err := strconv.Atoi(r.PathValue("number"))
+	if err != nil || n < 1 || n > len(c.recorded) {
+		return errNotFound
+	}
+
+	recorded := c.recorded[n-1]
+	data := outcomeData{
+		importData:    r.recordedLists(&c)[n-1],
+		Name:          c.name,
+		IsDenied:      errors.Is(recorded.err, client.ErrPermissionDenied),
+		IsOutdated:    errors.Is(recorded.err, errOutdatedPreview),
+		Ignored:       recorded.ignored,
+		Retracted:     recorded.retracted,
+		RetractedRows: recorded.summary.StillRetracted,
+		MissedPhones:  recorded.missedPhones,
+		LostOptOuts:   recorded.summary.LostOptOuts,
+		Later:         recorded.later[:min(len(recorded.later), maxLater)],
+		MoreLater:     len(recorded.later) > maxLater,
+	}
+	if c.result != nil {
+		data.List = c.path
+	}
+	if recorded.err != nil {
+		data.Detail = recorded.err.Error()
+	}
+
+	// A response that was lost has taken its count with it.
+	if recorded.err == nil && !recorded.undone.Undercounted {
+		data.Undone = recorded.undone.Subjects
+	}
+	if data.State == listUndone || data.State == listPartlyUndone {
+		data.Neighbors = r.neighborsOf(recorded.number)
+	}
+	return r.render(http.StatusOK, "list-recorded", data)
+}
+
+// neighborsOf describes the imports that may be other attempts of an undone import. It returns nil
+// if the server doesn't answer.
+func (r *request) neighborsOf(number uint64) []listedImport {
+	ctx, cancel := context.WithTimeout(r.Context(), r.console.o.AnswerTimeout)
+	defer cancel()
+	neighbors, err := importer.Neighbors(ctx, r.session.client, r.console.o.Tenant, number)
+	if err != nil {
+		r.console.o.Logger.Warn("failed to list the imports", "error", err)
+	}
+	return r.describeImports(neighbors)
+}
