@@ -116,6 +116,10 @@ func (c *comparison) run(ctx context.Context, list *lists.Reader, visit func(*li
 // all their rows, so that a consent and a later opt-out are evaluated in the same dry run.
 func (c *comparison) joinedEvents(groups *lists.SubjectGroups, row lists.Row) []*consentv1.Event {
 	ofPerson, err := groups.Events(row)
+	if errors.Is(err, lists.ErrTooManyEvents) {
+		c.incomplete = true // no write can carry all of the person's events
+		return nil
+	}
 	if err != nil {
 		return row.Events
 	}
