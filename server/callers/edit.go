@@ -242,6 +242,9 @@ type fileText struct {
 
 // openText splits a callers file into lines, and finds the line of each caller.
 func openText(text []byte, now time.Time) (*fileText, error) {
+	if len(text) > maxFileBytes {
+		return nil, errTooLarge
+	}
 	if !utf8.Valid(text) {
 		return nil, errors.New("the callers file isn't UTF-8: save it as UTF-8")
 	}
@@ -326,6 +329,9 @@ func (f *fileText) splice(from, to int, replacement *yaml.Node) {
 func (f *fileText) finish(name string, want *Caller) ([]byte, error) {
 	text := f.Bytes()
 	list, err := Parse(text, f.now)
+	if errors.Is(err, errTooLarge) {
+		return nil, err
+	}
 	if err != nil {
 		return nil, errLayout
 	}

@@ -93,7 +93,7 @@ func readIfExists(path string) (text []byte, info fs.FileInfo, err error) {
 		return nil, nil, err
 	}
 
-	text, err = os.ReadFile(path)
+	text, err = ReadFile(path)
 	return text, info, err
 }
 

@@ -157,7 +157,7 @@ func (f *File) read(atOnce bool) (*List, error) {
 }
 
 func readWithInfo(path string) ([]byte, fs.FileInfo, error) {
-	text, err := os.ReadFile(path)
+	text, err := ReadFile(path)
 	if err != nil {
 		return text, nil, err
 	}

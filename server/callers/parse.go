@@ -4,6 +4,8 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"io"
+	"os"
 	"regexp"
 	"slices"
 	"strconv"
@@ -15,7 +17,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// FileError is returned for an invalid callers file. It lists all problems.
+// FileError is returned for an invalid callers file. It lists the first hundred problems.
 type FileError struct{ Faults []Fault }
 
 // Fault is one problem in a callers file.
@@ -36,8 +38,30 @@ func (e *FileError) Error() string {
 	return strings.Join(lines, "\n")
 }
 
+// maxFileBytes limits the size of a callers file, also with its YAML aliases expanded. It has room
+// for over 10,000 callers.
+const maxFileBytes = 2 << 20
+
+var errTooLarge = &FileError{[]Fault{{Message: "the file, with its YAML aliases expanded, exceeds " +
+	"the limit of 2 MiB: remove unused callers, or let several instances share a caller"}}}
+
+// ReadFile returns the contents of a callers file. It stops at a size that Parse rejects.
+func ReadFile(path string) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close() //nolint:errcheck // read-only
+
+	return io.ReadAll(io.LimitReader(file, maxFileBytes+1))
+}
+
 // Parse parses a callers file. It returns a *FileError if the file is invalid.
 func Parse(text []byte, now time.Time) (*List, error) {
+	if len(text) > maxFileBytes {
+		return nil, errTooLarge
+	}
+
 	root, fault := yamldoc.Read(text)
 	if fault != nil {
 		return nil, &FileError{[]Fault{{fault.Line, fault.Message}}}
@@ -47,12 +71,17 @@ func Parse(text []byte, now time.Time) (*List, error) {
 			"reject all calls, or add callers with 'consentd caller add'"}}}
 	}
 
+	if spaceLeft(root, maxDepth, maxFileBytes) < 0 {
+		return nil, errTooLarge
+	}
+
 	p := parser{owners: map[string]string{}}
 	unset := false
 	p.eachPair(root, "the file", func(key, value *yaml.Node) {
 		switch {
 		case key.Value != "callers":
-			p.fail(key, "unknown key %q: the only top-level key is callers", key.Value)
+			p.fail(key, "unknown key %s: the only top-level key is callers",
+				yamldoc.Quote(key.Value))
 		case value.Tag == "!!null":
 			unset = true
 		default:
@@ -65,6 +94,9 @@ func Parse(text []byte, now time.Time) (*List, error) {
 
 	if len(p.faults) > 0 {
 		slices.SortStableFunc(p.faults, func(a, b Fault) int { return a.Line - b.Line })
+		if p.failures > len(p.faults) {
+			p.faults = append(p.faults, Fault{Message: yamldoc.Omitted(p.failures - len(p.faults))})
+		}
 		return nil, &FileError{p.faults}
 	}
 
@@ -73,16 +105,39 @@ func Parse(text []byte, now time.Time) (*List, error) {
 	return list, nil
 }
 
+// maxDepth is the number of levels that the parser reads below the root: the callers, an entry, a
+// list, and an item.
+const maxDepth = 4
+
+// spaceLeft subtracts a node's size from space, and stops once the result is negative. Without it,
+// many aliases of one long list would take quadratic time and memory.
+func spaceLeft(node *yaml.Node, depth, space int) int {
+	node = resolve(node)
+	space -= max(len(node.Value), 1)
+
+	for _, child := range node.Content {
+		if depth == 0 || space < 0 {
+			break
+		}
+		space = spaceLeft(child, depth-1, space)
+	}
+	return space
+}
+
 // parser collects callers and errors.
 type parser struct {
-	callers []*Caller
-	faults  []Fault
-	owners  map[string]string // maps token hashes and certificate names to callers
+	callers  []*Caller
+	faults   []Fault           // the first yamldoc.MaxFaults errors
+	failures int               // the number of all errors
+	owners   map[string]string // maps token hashes and certificate names to callers
 }
 
 // fail records an error at the node's line.
 func (p *parser) fail(node *yaml.Node, format string, args ...any) {
-	p.faults = append(p.faults, Fault{node.Line, fmt.Sprintf(format, args...)})
+	p.failures++
+	if len(p.faults) < yamldoc.MaxFaults {
+		p.faults = append(p.faults, Fault{node.Line, fmt.Sprintf(format, args...)})
+	}
 }
 
 // eachPair calls visit for every key and value of a mapping, with aliases resolved. title
@@ -119,7 +174,7 @@ var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]*$`)
 // CheckName returns an error if name isn't a valid caller name.
 func CheckName(name string) error {
 	if len(name) > maxNameBytes || !validName.MatchString(name) {
-		return fmt.Errorf("invalid caller name %q: use up to %d letters, digits, dots, hyphens, "+
+		return fmt.Errorf("invalid caller name %.100q: use up to %d letters, digits, dots, hyphens, "+
 			"underscores and @, beginning with a letter or digit", name, maxNameBytes)
 	}
 	return nil
@@ -137,11 +192,11 @@ func (p *parser) readCaller(name, entry *yaml.Node) {
 	}
 
 	caller := &Caller{Name: name.Value}
-	faultsBefore := len(p.faults)
+	failuresBefore := p.failures
 	p.eachPair(entry, caller.Name, func(key, value *yaml.Node) { p.readKey(caller, key, value) })
 
 	// Stop here, or the checks below would also report an invalid value as missing.
-	if len(p.faults) > faultsBefore {
+	if p.failures > failuresBefore {
 		return
 	}
 
@@ -191,8 +246,8 @@ func (p *parser) readKey(caller *Caller, key, value *yaml.Node) {
 	case "max_checks_per_second":
 		rate, err := strconv.ParseInt(value.Value, 10, 32)
 		if err != nil || rate < 1 {
-			p.fail(value, "%s: invalid max_checks_per_second %q: must be a positive integer "+
-				"(omit it for no limit)", name, value.Value)
+			p.fail(value, "%s: invalid max_checks_per_second %s: must be a positive integer "+
+				"(omit it for no limit)", name, yamldoc.Quote(value.Value))
 		}
 		caller.MaxChecksPerSecond = rate
 
@@ -201,7 +256,7 @@ func (p *parser) readKey(caller *Caller, key, value *yaml.Node) {
 			"create a new token with 'consentd caller rotate %s'", name, name)
 
 	default:
-		p.fail(key, "%s: unknown key %q%s: choose from %s", name, key.Value,
+		p.fail(key, "%s: unknown key %s%s: choose from %s", name, yamldoc.Quote(key.Value),
 			suggest.Hint(key.Value, callerKeys), strings.Join(callerKeys, ", "))
 	}
 }
@@ -209,8 +264,9 @@ func (p *parser) readKey(caller *Caller, key, value *yaml.Node) {
 func (p *parser) readRole(caller *Caller, item *yaml.Node) {
 	role := RoleOf(item.Value)
 	if role == 0 {
-		p.fail(item, "%s: unknown role %q%s: choose from %s", caller.Name, item.Value,
-			suggest.Hint(item.Value, roleNames), strings.Join(roleNames, ", "))
+		p.fail(item, "%s: unknown role %s%s: choose from %s", caller.Name,
+			yamldoc.Quote(item.Value), suggest.Hint(item.Value, roleNames),
+			strings.Join(roleNames, ", "))
 	}
 	caller.Roles |= role
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -373,7 +372,7 @@ func (f *callerFlags) fileError(err error) error {
 }
 
 func (f *callerFlags) list(string) error {
-	text, err := os.ReadFile(f.file)
+	text, err := callers.ReadFile(f.file)
 	if err != nil {
 		return fmt.Errorf("failed to read the callers file: %w", err)
 	}
