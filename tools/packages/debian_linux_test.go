@@ -51,6 +51,9 @@ func TestDebianPackage(t *testing.T) {
 	if after := m.run(t, "cat /run/consentd.pid"); after == before {
 		t.Error("replica PID is unchanged after the upgrade, want a restart")
 	}
+	if got := m.run(t, "stat -c '%U %a' /etc/consentd/pseudonym.key"); got != "consentd 600\n" {
+		t.Errorf("owner and mode of the key after the upgrade = %q, want consentd 600", got)
+	}
 	if got := m.run(t, addr+`consentd cluster status --wait-healthy
 		consentd subject history anna@example.com`); !strings.Contains(got, "newsletter/email") ||
 		!strings.Contains(got, "v0.2.0 ") {

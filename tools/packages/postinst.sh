@@ -15,6 +15,15 @@ if ! getent passwd consentd >/dev/null; then
 		--shell /usr/sbin/nologin consentd
 fi
 
+# Applications join the group consentd to reach the sidecar's socket, so the services' secrets move
+# from that group to the user. A unit that runs as another user still needs the group's access.
+if ! grep -hrs '^User=' /etc/systemd/system/consentd* | grep -qvx User=consentd; then
+	for name in pseudonym.key replica.key console.key sidecar.token; do
+		find "/etc/consentd/$name" -maxdepth 0 -type f -group consentd -perm -g=r \
+			-exec chown consentd {} \; -exec chmod 600 {} \; 2>/dev/null || true
+	done
+fi
+
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload
 	# A new installation has no settings, so nothing is started. A sidecar has started once replicas
