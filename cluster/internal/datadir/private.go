@@ -4,6 +4,8 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"slices"
+	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -37,16 +39,18 @@ func (d *Dir) MakePrivate() error {
 
 	var failures []error
 	restrict := func(path string, entry fs.DirEntry, err error) error {
-		if err == nil && entry.IsDir() {
-			err = root.Chmod(path, privateMode)
-		}
-		if !errors.Is(err, fs.ErrNotExist) {
+		top, _, _ := strings.Cut(path, "/")
+		switch {
+		case err != nil:
 			failures = append(failures, err)
+		case path == "." || !entry.IsDir():
+		case slices.Contains(databases, top):
+			failures = append(failures, root.Chmod(path, privateMode))
+		default:
+			return fs.SkipDir
 		}
 		return nil
 	}
-	for _, name := range databases {
-		_ = fs.WalkDir(root.FS(), name, restrict) // restrict returns no error
-	}
+	_ = fs.WalkDir(root.FS(), ".", restrict) // restrict collects the errors
 	return errors.Join(failures...)
 }
