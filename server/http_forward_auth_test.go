@@ -93,6 +93,52 @@ func TestForwardAuth(t *testing.T) {
 	wantLog(t, r.rig) // no subject id may be logged
 }
 
+// TestForwardAuthTCString checks that the cookie euconsent-v2 can deny, but never allow.
+func TestForwardAuthTCString(t *testing.T) {
+	r := newHTTPRig(t)
+	r.write(t, grant(anna, web), grant(anna, "newsletter/phone"))
+
+	const cookie = "; euconsent-v2="
+	fiveStrings := ""
+	for i := range 5 {
+		fiveStrings += cookie + agreed + strings.Repeat("A", i)
+	}
+
+	for _, tt := range []struct{ name, cookies, reasons string }{
+		{"refusal", anna + cookie + refused, "SIGNAL_REFUSED,CONSENT"},
+		{"consent", anna + cookie + agreed, "CONSENT,CONSENT"},
+		{"consent without a record", "nobody" + cookie + agreed, "NO_CONSENT,NO_CONSENT"},
+		{"refusal first", anna + cookie + refused + cookie + agreed, "SIGNAL_REFUSED,CONSENT"},
+		{"refusal last", anna + cookie + agreed + cookie + refused, "SIGNAL_REFUSED,CONSENT"},
+		{"second header", anna + "\nCookie: euconsent-v2=" + refused, "SIGNAL_REFUSED,CONSENT"},
+		{"quoted", anna + cookie + `"` + refused + `"`, "SIGNAL_REFUSED,CONSENT"},
+		{"empty", anna + cookie, "CONSENT,CONSENT"},
+		{"unreadable", anna + cookie + "undefined", "SIGNAL_INVALID,CONSENT"},
+		{"no UTF-8", anna + cookie + "\xff", "SIGNAL_INVALID,CONSENT"},
+		{"very long", anna + cookie + strings.Repeat("A", 40<<10), "SIGNAL_INVALID,CONSENT"},
+		{"many copies", anna + strings.Repeat(cookie+agreed, 50), "CONSENT,CONSENT"},
+		{"too many strings", anna + fiveStrings, "SIGNAL_INVALID,CONSENT"},
+		{"another cookie", anna + "; old-euconsent-v2=" + refused, "CONSENT,CONSENT"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			request := r.request(t, http.MethodGet, gateway.ForwardAuthPath+
+				"?enforce=true&cookie=id&permission="+web+"&permission=newsletter/phone", "")
+			request.Header = headersOf("Cookie: id=" + tt.cookies)
+			reply, _ := r.do(t, request)
+
+			if got := reply.Header.Get(gateway.ReasonHeader); got != tt.reasons {
+				t.Errorf("%s = %q, want %q", gateway.ReasonHeader, got, tt.reasons)
+			}
+			want := strings.HasPrefix(tt.reasons, "CONSENT,")
+			isListed := strings.Contains(reply.Header.Get(gateway.AllowedHeader), web)
+			if isListed != want || (reply.StatusCode == http.StatusOK) != want {
+				t.Errorf("%s is listed = %t with status %s, want allowed = %t",
+					web, isListed, reply.Status, want)
+			}
+		})
+	}
+}
+
 // headersOf parses HTTP headers, one per line.
 func headersOf(text string) http.Header {
 	header := http.Header{}

@@ -123,23 +123,87 @@ func (g *Gateway) askForVisitor(r *http.Request, asked *forwardAuth) (allowed, r
 	if slices.Contains(r.Header.Values("Sec-Gpc"), "1") {
 		question.Signals = &consentv1.Signals{Gpc: true}
 	}
-	reply, err := g.check(r, question)
+	results, err := g.checkWithRefusals(r, question)
 	if err != nil {
 		return nil, []string{rpcerror.Reason(rpcerror.Status(err))}
 	}
 
 	// Each result holds either a decision or an error status, such as for an unknown permission.
-	for _, result := range reply.GetResults() {
+	for _, result := range results {
 		reason := rpcerror.Reason(status.FromProto(result.GetStatus()))
 		if answer := result.GetAnswer(); answer != nil {
 			reason = strings.TrimPrefix(answer.GetReason().String(), "REASON_")
-			if answer.GetDecision() == consentv1.Decision_DECISION_ALLOW {
-				allowed = append(allowed, result.GetPermission())
-			}
 		}
 		reasons = append(reasons, reason)
+
+		if isAllowed(result) {
+			allowed = append(allowed, result.GetPermission())
+		}
 	}
 	return allowed, reasons
+}
+
+// checkWithRefusals answers a question, and applies the refusals in the request's TC strings. A
+// check would also take a consent from its string, and its answer doesn't show that. So the first
+// check has no string, and the following checks can only turn its results into denials.
+func (g *Gateway) checkWithRefusals(
+	r *http.Request, question *consentv1.CheckRequest,
+) ([]*consentv1.CheckResult, error) {
+	reply, err := g.check(r, question)
+	if err != nil {
+		return nil, err
+	}
+	results := reply.GetResults()
+
+	for _, tcString := range tcStrings(r) {
+		if !slices.ContainsFunc(results, isAllowed) {
+			break
+		}
+
+		question.Signals = &consentv1.Signals{TcString: tcString}
+		reply, err := g.check(r, question)
+		if err != nil {
+			return nil, err
+		}
+		for i, result := range reply.GetResults() {
+			if isAllowed(results[i]) && !isAllowed(result) {
+				results[i] = result
+			}
+		}
+	}
+	return results, nil
+}
+
+func isAllowed(result *consentv1.CheckResult) bool {
+	return result.GetAnswer().GetDecision() == consentv1.Decision_DECISION_ALLOW
+}
+
+const (
+	// tcCookie is the cookie in which a TCF CMP stores the visitor's TC string.
+	tcCookie = "euconsent-v2"
+	// maxTCStrings limits the checks for one request. A browser sends the cookie once for each
+	// domain and path that has set it.
+	maxTCStrings = 4
+	// unreadableTCString denies the permissions that a TC string could have refused.
+	unreadableTCString = "unreadable"
+)
+
+// tcStrings returns the distinct TC strings in a request's cookies.
+func tcStrings(r *http.Request) []string {
+	var found []string
+	for _, value := range cookieValues(r, tcCookie) {
+		// A cookie's value may be quoted, and a check accepts only UTF-8.
+		value = strings.ToValidUTF8(strings.Trim(value, `"`), "?")
+		if value == "" || slices.Contains(found, value) {
+			continue
+		}
+
+		if len(found) == maxTCStrings {
+			return []string{unreadableTCString}
+		}
+		found = append(found, value)
+	}
+	return found
 }
 
 // check calls Check on behalf of an HTTP request.
