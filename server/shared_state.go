@@ -65,7 +65,7 @@ func newSharedState(o Options) *sharedState {
 	c.gate = auth.NewGate(auth.Options{
 		Callers:       o.Callers,
 		AdminUsers:    o.AdminUsers,
-		IsSidecar:     c.isSidecar(),
+		IsSidecar:     o.Upstream != nil,
 		RequireTenant: o.RequireTenant,
 		Capacity:      o.MaxInFlight,
 		Logger:        o.Logger,

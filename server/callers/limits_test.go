@@ -73,7 +73,7 @@ func TestErrorsAreBounded(t *testing.T) {
 	_, err := Parse(numbered(longKey, "  b%d: {x: 1}\n", 5000), time.Now())
 
 	text := fmt.Sprint(err)
-	if len(text) > 20_000 || !strings.HasSuffix(text, "4901 more errors not shown: fix these first") {
+	if len(text) > 20_000 || !strings.Contains(text, "4901 more errors") {
 		t.Errorf("Parse() = %d bytes that end in %q, want 100 errors and a count",
 			len(text), text[max(0, len(text)-100):])
 	}

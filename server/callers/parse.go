@@ -42,8 +42,8 @@ func (e *FileError) Error() string {
 // for over 10,000 callers.
 const maxFileBytes = 2 << 20
 
-var errTooLarge = &FileError{[]Fault{{Message: "the file, with its YAML aliases expanded, exceeds " +
-	"the limit of 2 MiB: remove unused callers, or let several instances share a caller"}}}
+var errTooLarge = &FileError{[]Fault{{Message: "the file, with its YAML aliases expanded, " +
+	"exceeds the limit of 2 MiB: remove unused callers, or let instances share a caller"}}}
 
 // ReadFile returns the contents of a callers file. It stops at a size that Parse rejects.
 func ReadFile(path string) ([]byte, error) {
@@ -174,8 +174,8 @@ var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]*$`)
 // CheckName returns an error if name isn't a valid caller name.
 func CheckName(name string) error {
 	if len(name) > maxNameBytes || !validName.MatchString(name) {
-		return fmt.Errorf("invalid caller name %.100q: use up to %d letters, digits, dots, hyphens, "+
-			"underscores and @, beginning with a letter or digit", name, maxNameBytes)
+		return fmt.Errorf("invalid caller name %.100q: use up to %d letters, digits, dots, "+
+			"hyphens, underscores and @, beginning with a letter or digit", name, maxNameBytes)
 	}
 	return nil
 }

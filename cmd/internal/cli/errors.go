@@ -124,7 +124,10 @@ func StatusText(s *statuspb.Status) string {
 	case "UNKNOWN_TENANT":
 		text += ": see --tenant and 'consentd tenant list'"
 	case "PERMISSION_DENIED":
-		text += ": an operator can add roles and tenants in the server's callers file"
+		// A server without a callers file has named its own remedy.
+		if !strings.Contains(s.GetMessage(), "without a callers file") {
+			text += ": an operator can add roles and tenants in the server's callers file"
+		}
 	case "ETAG_MISMATCH":
 		text += ": 'consentd policy show -o json' prints the newest etag"
 	}

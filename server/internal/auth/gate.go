@@ -41,7 +41,7 @@ const refusalInterval = 10 * time.Second
 type Options struct {
 	Callers       *callers.File // nil disables authentication
 	AdminUsers    []int         // without Callers, the uids that have every role; nil for all users
-	IsSidecar     bool          // leaves the verification of tokens to the replicas, without Callers
+	IsSidecar     bool          // without Callers, a sidecar leaves tokens to the replicas
 	RequireTenant bool          // refuses requests without a tenant
 	Capacity      int64         // the total weight of the calls that may run at once
 	Logger        *slog.Logger

@@ -63,11 +63,9 @@ func (g *Gate) authorizeLocalUser(ctx context.Context, method string) error {
 			"--callers and use a token"
 	}
 
-	needs := methodAccess[method].roles
-	err := fmt.Errorf("%w: this call requires the role %s, which a server without a callers file "+
-		"gives only to its own user and root, but %s: %s",
-		errOtherUser, orRoles(needs), cause, remedy)
-	g.refuse(ctx, nil, needs, method, err)
+	err := fmt.Errorf("%w: a server without a callers file allows this call only for its own user "+
+		"and root, but %s: %s", errOtherUser, cause, remedy)
+	g.refuse(ctx, nil, methodAccess[method].roles, method, err)
 	return rpcerror.Public(err)
 }
 
