@@ -1,7 +1,6 @@
 package lists
 
 import (
-	"cmp"
 	"errors"
 	"regexp"
 	"slices"
@@ -65,49 +64,72 @@ func parseTypedAddresses(text, country string) (ids []string, err error) {
 	return appendNumberBeside(found, text, country)
 }
 
-// appendNumberBeside appends the phone number in text, if any, because an opt-out for an address
-// doesn't cover the number. It fails only if the number requires a country and none is given.
+// appendNumberBeside appends the phone numbers in text, because an opt-out for an address doesn't
+// cover them. It fails only if a number requires a country and none is given.
 func appendNumberBeside(addresses []string, text, country string) ([]string, error) {
-	beside := numberInText.FindString(wordWithAt.ReplaceAllString(text, " "))
-	number, err := parsePhone(strings.TrimLeft(beside, notDialled), country)
-
-	var failed *RowError
-	switch {
-	case err == nil:
-		return append(addresses, number), nil
-	case errors.As(err, &failed) && failed.Missing() == OptionCountry:
-		return addresses, err
+	dialled, bare := typedNumbers(wordWithAt.ReplaceAllString(text, ","))
+	for _, typed := range dialled {
+		if _, err := parsePhone(typed, country); errors.Is(err, errNoCountry) {
+			return addresses, err
+		}
 	}
-	return addresses, nil
+	return appendValidNumbers(addresses, slices.Concat(dialled, bare), country), nil
 }
 
 // parseTypedNumber handles text without email addresses, which may be a phone number, an id, or
 // both.
 func parseTypedNumber(text, country string) (ids []string, err error) {
-	dialled := cmp.Or(dialledNumber.FindString(text), numberInText.FindString(text))
-	dialled = strings.TrimLeft(dialled, notDialled)
-
-	number, err := parsePhone(cmp.Or(dialled, text), country)
-	switch {
-	case err == nil && dialled != "":
-		return []string{number}, nil
-	case err == nil:
-		return []string{text, number}, nil
-	case dialled != "" && !errors.Is(err, errNoPhone):
-		return nil, err
+	dialled, bare := typedNumbers(text)
+	if len(dialled) == 0 {
+		return appendValidNumbers([]string{text}, append(bare, text), country), nil
 	}
-	return []string{text}, nil
+	if len(dialled) > 1 {
+		return nil, errSeveralPhones
+	}
+
+	number, err := parsePhone(dialled[0], country)
+	switch {
+	case err == nil:
+		return []string{number}, nil
+	case errors.Is(err, errNoPhone):
+		return []string{text}, nil
+	}
+	return nil, err
 }
 
-// dialledNumber matches a trailing phone number that starts with + or 0, as in "Tel. 0171/1234567".
-var dialledNumber = regexp.MustCompile(`(?:^|[\s:.,'"])\(?[+0][^\pL]*$`)
+// appendValidNumbers appends the E.164 form of each candidate that is a phone number.
+func appendValidNumbers(ids, candidates []string, country string) []string {
+	for _, typed := range candidates {
+		if number, err := parsePhone(typed, country); err == nil {
+			ids = appendNumber(ids, number)
+		}
+	}
+	return ids
+}
 
-// numberInText matches a phone number with an address or a remark beside it, as in "+49 171 1234567
-// (mobile)".
-var numberInText = regexp.MustCompile(`(?:^|[\s:.,;/'"<‹])\(?[+0][\d\s()./-]{5,}\d`)
+// typedNumbers returns the runs of digit groups in text that may be phone numbers. A dialled run
+// starts with + or 0, as in "Tel. 0171/1234567". A bare run may also be a customer number.
+//
+// A run is never split, because its end may be a stranger's number: Italy's 377 031 8304 ends in
+// the valid number 031 8304.
+func typedNumbers(text string) (dialled, bare []string) {
+	for _, match := range digitGroups.FindAllStringSubmatch(text, -1) {
+		prefix, run, suffix := match[1], match[2], match[3]
+		switch first := strings.TrimPrefix(run, "(")[0]; {
+		case prefix != "": // the run is the end of an id, such as K-0171234
+		case first == '+' || first == '0':
+			dialled = append(dialled, run)
+		case suffix == "":
+			bare = append(bare, run)
+		}
+	}
+	return dialled, bare
+}
 
-// notDialled lists the whitespace and punctuation to trim from the start of a matched phone number.
-const notDialled = " \t:.,;/'\"<‹"
+// digitGroups matches a run of digits and separators. Its submatches are a character that joins the
+// run to the preceding word, the run, and the start of a word that is joined to its end.
+var digitGroups = regexp.MustCompile(
+	`([^\s:.,;/'"<‹(+\d]?)(\(?[+\d][\d\s()./·\p{Pd}]{4,}\d)(-?\pL)?`)
 
 // wordWithAt matches a word that contains an @.
 var wordWithAt = regexp.MustCompile(`[^\s,;/<>()]*@[^\s,;/<>()]*`)

@@ -2,10 +2,13 @@ package lists
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/nyaruka/phonenumbers/v2"
+	"pgregory.net/rapid"
 )
 
 func TestParseSubject(t *testing.T) {
@@ -84,6 +87,18 @@ func TestParseSubject(t *testing.T) {
 		{"\uff0b\uff14\uff19 171 1234567", "", []string{phone}},
 		{"491711234567", "", []string{"491711234567", phone}},
 		{"30123456", "DE", []string{"30123456", "+4930123456"}},
+		{"0171–1234567", "DE", []string{phone}},
+
+		// A later group starts with 0.
+		{"690 29 66 07", "ES", []string{"690 29 66 07", "+34690296607"}},
+		{"377 031 8304", "IT", []string{"377 031 8304", "+393770318304"}},
+		{"(650) 253 0000", "US", []string{"(650) 253 0000", "+16502530000"}},
+		{"Tel. 377 031 8304", "IT", []string{"Tel. 377 031 8304", "+393770318304"}},
+		{"377 031 8304 (Ida)", "IT", []string{"377 031 8304 (Ida)", "+393770318304"}},
+		{"ida@example.org, 377 031 8304", "IT", []string{ida, "+393770318304"}},
+		{"77 031 8304", "IT", []string{"77 031 8304"}},
+		{"id=377 031 8304", "IT", []string{"id=377 031 8304"}},
+		{"30123456-ab12", "DE", []string{"30123456-ab12"}},
 
 		{"+49 171 1234567 (privat)", "", []string{phone}},
 		{"+49 171 1234567 Ida Kern", "", []string{phone}},
@@ -117,6 +132,37 @@ func TestParseSubject(t *testing.T) {
 				tt.text, tt.country, err, diff)
 		}
 	}
+}
+
+// TestParseSubjectReadsNationalFormats types random mobile numbers as each country writes them.
+func TestParseSubjectReadsNationalFormats(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		mobile := rapid.SampledFrom([]struct{ country, pattern string }{
+			{"ES", `\+3469[0-9]{7}`},
+			{"IT", `\+39377[0-9]{7}`},
+			{"PL", `\+4860[0-9]{7}`},
+			{"NO", `\+4741[0-9]{6}`},
+			{"US", `\+1650253[0-9]{4}`},
+			{"DE", `\+49171[0-9]{7}`},
+		}).Draw(t, "mobile")
+		want := rapid.StringMatching(mobile.pattern).Draw(t, "number")
+		number, err := phonenumbers.Parse(want, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		layout := rapid.SampledFrom([]string{"%s", "Tel. %s", "%s (Ida)", "ida@example.org, %s"})
+		national := phonenumbers.Format(number, phonenumbers.NATIONAL)
+		text := fmt.Sprintf(layout.Draw(t, "layout"), national)
+
+		ids, err := ParseSubject(text, mobile.country)
+		numbers := slices.DeleteFunc(ids, func(id string) bool { return id[0] != '+' })
+		if err != nil || !slices.Equal(numbers, []string{want}) {
+			t.Errorf("ParseSubject(%q, %s) has the numbers %q and the error %v, want only %s",
+				text, mobile.country, numbers, err, want)
+		}
+	})
 }
 
 // FuzzParseSubject parses arbitrary input, and checks that an extracted address parses to itself.
