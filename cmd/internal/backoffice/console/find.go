@@ -95,14 +95,14 @@ func findPerson(r *request) error {
 		return r.redirect(r.pathOf(chosen, typed))
 	}
 
-	// The form includes a calling code if the user was prompted for the phone number's country.
-	country := r.country()
+	// The form includes a calling code if the user was prompted for the phone number's country. The
+	// answer applies only to that number.
+	country := r.console.o.Country
 	if code := r.PostFormValue("code"); code != "" {
 		country = lists.CountryOfCode(code)
 		if !isPhone(typed, country) {
 			return r.refuseCallingCode(typed, code)
 		}
-		r.setCookie("country", country)
 	}
 
 	ids, err := r.subjectsIn(typed, country)
@@ -194,11 +194,11 @@ func (r *request) subjectsIn(typed, country string) ([]string, error) {
 	if failed != nil || len(known) > 0 {
 		return known, failed
 	}
-	if err == nil && len(ids) == 1 {
+	if err == nil {
 		// Suggest known ids with a similar spelling, because an opt-out under a misspelled id would
 		// have no effect.
 		known, err = r.knownOf(otherSpellings(strings.TrimPrefix(typed, "+")))
-		return append(known, ids[0]), err
+		return append(known, ids...), err
 	}
 	return ids, err
 }
@@ -266,14 +266,8 @@ func (r *request) recordOf(ctx context.Context, id string) (*consentv1.SubjectRe
 	return record, err
 }
 
-// country returns the default country for phone numbers without a calling code. The country
-// selected in this browser overrides Options.Country.
-func (r *request) country() string {
-	if chosen := r.cookie("country"); lists.CallingCode(chosen) != "" {
-		return chosen
-	}
-	return r.console.o.Country
-}
+// country returns the default country for phone numbers without a calling code.
+func (r *request) country() string { return r.console.o.Country }
 
 // isPhone reports whether typed is a phone number, given the default country.
 func isPhone(typed, country string) bool {

@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"time"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -76,7 +77,7 @@ func TestFindPerson(t *testing.T) {
 	}
 }
 
-// TestCountryIsAsked checks that the console prompts for a phone country code only once.
+// TestCountryIsAsked checks the prompt of a console without a country.
 func TestCountryIsAsked(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
@@ -87,9 +88,43 @@ func TestCountryIsAsked(t *testing.T) {
 	typed.Set("code", "0049")
 	b.post("/people", http.StatusOK, typed).mustHave(t, "<h1>&#43;491711234567</h1>")
 	typed.Del("code")
-	b.post("/people", http.StatusOK, typed).mustHave(t, "<h1>&#43;491711234567</h1>")
+	b.post("/people", http.StatusOK, typed).mustHave(t, "Which country is this number from?")
 	typed.Set("exact", "0171/1234567")
 	b.post("/people", http.StatusOK, typed).mustHave(t, "<h1>0171/1234567</h1>")
+}
+
+// TestAnswerKeepsConsoleCountry checks that a calling code applies only to the number that it was
+// asked for.
+func TestAnswerKeepsConsoleCountry(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	write(t, c, by(annaTel, grant(time.Hour, "newsletter/post")))
+	b := newConsole(t, Options{Client: c, Country: "DE"})
+	b.openLink()
+
+	short := url.Values{"subject": {"0171/123456"}}
+	b.post("/people", http.StatusOK, short).mustHave(t, "Which country is this number from?")
+	short.Set("code", "+43")
+	b.post("/people", http.StatusOK, short).mustHave(t, "<h1>&#43;43171123456</h1>")
+
+	found := b.find("0171/1234567")
+	found.mustHave(t, "<h1>&#43;491711234567</h1>", "Allowed: 1 of 2")
+	b.post(found.path+"/record/move", http.StatusOK, url.Values{"address": {"0171/7654321"}}).
+		mustHave(t, "<strong>&#43;491717654321</strong>")
+}
+
+// TestNationalNumberWithoutZero types Italian mobile numbers, whose end is a valid number too.
+func TestNationalNumberWithoutZero(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	write(t, c, by("+393770318304", grant(time.Hour, "newsletter/post")))
+	b := newConsole(t, Options{Client: c, Country: "IT"})
+	b.openLink()
+
+	found := b.find("377 031 8304")
+	found.mustHave(t, "<h1>&#43;393770318304</h1>")
+	b.post(found.path+"/record/move", http.StatusOK, url.Values{"address": {"377 031 8305"}}).
+		mustHave(t, "<strong>&#43;393770318305</strong>")
 }
 
 // TestNumberBesideAddress checks that the user can select just the email address from input that

@@ -162,15 +162,11 @@ func TestPhoneNumber(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
 	b := s.officer()
-	for _, code := range []string{"+49", ""} { // the second search remembers the code
-		b.open("/people")
-		b.enter("#id", "0171/1234567")
-		b.click("main .first")
-		if code != "" {
-			b.inspect("find-country")
-			b.do(chromedp.SetValue(chromedp.CSS("#code"), code))
-			b.click("main .first")
-		}
-		b.mustSay("+491711234567", "Understood from “0171/1234567”")
-	}
+	b.open("/people")
+	b.enter("#id", "0171/1234567")
+	b.click("main .first")
+	b.inspect("find-country")
+	b.do(chromedp.SetValue(chromedp.CSS("#code"), "+49"))
+	b.click("main .first")
+	b.mustSay("+491711234567", "Understood from “0171/1234567”")
 }
