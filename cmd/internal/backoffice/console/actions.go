@@ -42,6 +42,7 @@ type action struct {
 const (
 	actionWithdraw = "withdraw"
 	actionProfile  = "profile"
+	actionMove     = "move"
 	actionCorrect  = "correct"
 	actionAgain    = "again"
 	actionConfirm  = "confirm"
@@ -74,7 +75,7 @@ var actions = []action{
 		events: (*request).objection,
 	},
 	{
-		Name:   "move",
+		Name:   actionMove,
 		Says:   phrase{"I have a new address", "Ich habe eine neue Adresse"},
 		Hint:   phrase{"Or a new phone number", "Oder eine neue Telefonnummer"},
 		Fields: []string{"address"},
@@ -296,48 +297,6 @@ func (r *request) objection() ([]*consentv1.Event, error) {
 	return list(e, err)
 }
 
-// move links the person's new address, and stops messages to the old one. Opt-outs apply to both
-// addresses, but consents aren't transferred.
-func (r *request) move() ([]*consentv1.Event, error) {
-	ids, err := parseID(r.PostFormValue("address"), r.country())
-	if err == nil && len(ids) > 1 && kindsOf(ids[0]) != nil {
-		question := whichOne(ids)
-		return nil, r.mistake("address", question[0], question[1])
-	}
-	if err != nil || len(ids) != 1 || kindsOf(ids[0]) == nil {
-		return nil, r.mistake("address",
-			"Write one e-mail address, or one phone number as +49 30 12345678",
-			"Bitte eine E-Mail-Adresse oder eine Telefonnummer als +49 30 12345678 schreiben")
-	}
-	if strings.EqualFold(ids[0], r.who.ID) {
-		return nil, r.mistake("address", "This is the old address", "Das ist die alte Adresse")
-	}
-
-	events := []*consentv1.Event{{
-		Subject: r.who.ID,
-		Kind:    consentv1.EventKind_EVENT_KIND_LINKED,
-		Linked:  ids,
-	}}
-
-	old := kindsOf(r.who.ID)
-	if slices.Contains(old, event.KindPhone) {
-		// Invalidate the old number's consents, because the number may be reassigned.
-		events = append(events, &consentv1.Event{
-			Subject: r.who.ID,
-			Kind:    consentv1.EventKind_EVENT_KIND_INVALIDATED,
-			Scope:   &consentv1.Scope{Everything: true},
-		})
-	}
-	if old != nil {
-		events = append(events, &consentv1.Event{
-			Subject: r.who.ID,
-			Kind:    consentv1.EventKind_EVENT_KIND_UNDELIVERABLE,
-			Scope:   &consentv1.Scope{Channels: r.channels(old)},
-		})
-	}
-	return events, nil
-}
-
 // kindsOf returns the kinds of channels that reach an e-mail address or a phone number, and nil for
 // any other id.
 func kindsOf(id string) []event.ChannelKind {
@@ -429,11 +388,27 @@ func (r *request) pastDay(text string) *string {
 	return new(read.Start.In(r.console.o.Zone).Format(time.DateOnly))
 }
 
+// restriction returns the start or the end of a restriction.
 func (r *request) restriction() ([]*consentv1.Event, error) {
-	if r.PostFormValue("restriction") == "ends" {
-		return list(r.eventFromForm(consentv1.EventKind_EVENT_KIND_UNRESTRICTED))
+	if r.PostFormValue("restriction") != "ends" {
+		return list(r.eventFromForm(consentv1.EventKind_EVENT_KIND_RESTRICTED))
 	}
-	return list(r.eventFromForm(consentv1.EventKind_EVENT_KIND_RESTRICTED))
+
+	// The lookup happens only before the preview, because a retry may find the restriction ended.
+	if !r.PostForm.Has("restricted") {
+		record, err := r.recordOf(r.Context(), r.who.ID)
+		if err != nil {
+			return nil, err
+		}
+		if restrictedAt(record).IsZero() {
+			return nil, &mistakeError{
+				"This person's data isn't restricted",
+				"Die Daten dieser Person sind nicht eingeschränkt",
+			}
+		}
+		r.PostForm.Set("restricted", "found")
+	}
+	return list(r.eventFromForm(consentv1.EventKind_EVENT_KIND_UNRESTRICTED))
 }
 
 // correction returns an event that retracts the history entry selected in the form.
@@ -500,7 +475,7 @@ func (r *request) bounce() ([]*consentv1.Event, error) {
 
 func (r *request) erasure() ([]*consentv1.Event, error) {
 	again := r.PostFormValue("again")
-	ids, _ := parseID(again, r.country()) // normalizes phone numbers
+	ids, _ := parseID(again, r.console.o.Country) // normalizes phone numbers
 	if !slices.ContainsFunc(append(ids, again), func(id string) bool {
 		return strings.EqualFold(strings.TrimSpace(id), strings.TrimSpace(r.who.ID))
 	}) {

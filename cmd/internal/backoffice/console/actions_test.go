@@ -84,6 +84,10 @@ func (b *browser) say(id, action string, fields url.Values) (preview, recorded r
 		b.post(path, http.StatusBadRequest, confirmed).mustHave(b.t, "Nothing was recorded")
 		confirmed.Set("unknown", "yes")
 	}
+	if strings.Contains(preview.text, `name="same"`) {
+		b.post(path, http.StatusBadRequest, confirmed).mustHave(b.t, "Nothing was recorded")
+		confirmed.Set("same", "yes")
+	}
 	return preview, b.post(path, http.StatusOK, confirmed)
 }
 
@@ -157,32 +161,6 @@ func TestRetractedOptOutAppliesAgain(t *testing.T) {
 	if strings.Contains(recorded.text, "has no effect") || strings.Contains(got, "offers/post") {
 		t.Errorf("the opt-out leaves %q allowed, want no offers/post, and no warning on:\n%s",
 			got, recorded.text)
-	}
-}
-
-// TestMisspeltNewAddress checks that a person isn't linked to an address with a likely typo.
-func TestMisspeltNewAddress(t *testing.T) {
-	t.Parallel()
-	b := open(t, newClient(t))
-	path := b.find(anna).path + "/record/move"
-	b.post(path, http.StatusBadRequest, url.Values{"address": {"anna@examplenet"}}).
-		mustHave(t, "Did you mean anna@example.net or anna@examplenet?")
-	for _, typed := range []string{"anna @example,net", "anna@example.net?subject=stop"} {
-		b.post(path, http.StatusOK, url.Values{"address": {typed}}).
-			mustHave(t, "<strong>anna@example.net</strong>")
-	}
-}
-
-// TestNewAddressOfCustomerNumber checks that the address change form doesn't mention stopping
-// messages to the old ID if that ID is a customer number.
-func TestNewAddressOfCustomerNumber(t *testing.T) {
-	t.Parallel()
-	b := open(t, newClient(t))
-	const stop = "Messages to the old address stop"
-	b.get(b.find(anna).path+"/record/move", http.StatusOK).mustHave(t, stop)
-	if form := b.get(b.find("K-4471").path+"/record/move", http.StatusOK); strings.Contains(
-		form.text, stop) {
-		t.Errorf("form for a customer number unexpectedly contains %q", stop)
 	}
 }
 
@@ -265,12 +243,6 @@ func TestRecordActions(t *testing.T) {
 			preview:  []string{"Under " + newAnna, "Under " + anna, "Messages to the old address stop"},
 			recorded: []string{"The new address needs its own consents", newAnna},
 			anna:     "newsletter/phone", newAnna: "newsletter/phone",
-		},
-		{
-			name: "a new phone number", id: annaTel, before: []*consentv1.Event{by(annaTel, consents)},
-			action: "move", fields: url.Values{"address": {newAnna}},
-			preview: []string{newAnna, "Messages to the old address stop"},
-			anna:    "newsletter/post offers/post", newAnna: "newsletter/post offers/post",
 		},
 		{
 			name: "a child", before: []*consentv1.Event{consents}, action: "child",

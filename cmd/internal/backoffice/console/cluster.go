@@ -31,6 +31,7 @@ const (
 type clusterData struct {
 	*consentv1.GetClusterStatusResponse // nil if no replica is ready
 	AsOf, Leads                         string
+	Servers                             string // addresses that the console dials
 	Flags                               string // flags for the suggested commands
 	Voters                              int
 	Replicas, Failing, Expiring         []replicaData
@@ -50,8 +51,9 @@ func showCluster(r *request) error {
 	now := time.Now()
 	caller := r.session.client
 	data := clusterData{
-		AsOf:  now.In(r.console.o.Zone).Format(time.TimeOnly),
-		Flags: r.console.o.CommandFlags,
+		AsOf:    now.In(r.console.o.Zone).Format(time.TimeOnly),
+		Servers: r.console.o.Servers,
+		Flags:   r.console.o.CommandFlags,
 	}
 
 	status, err := clusterStatus(r.Context(), caller)

@@ -142,10 +142,18 @@ func TestClusterPageSaysWhatIsWrong(t *testing.T) {
 
 func TestClusterPageWithoutReplicas(t *testing.T) {
 	t.Parallel()
-	b := newConsole(t, Options{Client: unreachable(t), AnswerTimeout: 50 * time.Millisecond})
+	b := newConsole(t, Options{
+		Client:        unreachable(t),
+		Servers:       "n1:7433",
+		AnswerTimeout: 50 * time.Millisecond,
+	})
 	b.openLink()
-	b.get("/cluster", http.StatusOK).mustHave(t, "No replica is ready",
+
+	// Replicas that the console doesn't know may be working.
+	page := b.get("/cluster", http.StatusOK)
+	page.mustHave(t, "<h1>The console can&#39;t reach n1:7433</h1>", "list all of them in --addr",
 		"consentd cluster status --wait-healthy")
+	page.mustLack(t, "consentd is down", "Send nothing")
 }
 
 // TestLoadHistory polls the cluster load for more than an hour, and checks that polling stops once

@@ -3,9 +3,11 @@ package console
 import (
 	"context"
 	"fmt"
+	"html"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -51,9 +53,7 @@ func TestLinkOpensSession(t *testing.T) {
 	b.openLink()
 	b.get("/people", http.StatusOK)
 
-	for id := range b.console.sessions.open {
-		b.console.sessions.lapse(id)
-	}
+	b.expireSession()
 	b.get("/people", http.StatusForbidden)
 	lost := b.post("/people", http.StatusForbidden, url.Values{"subject": {anna}})
 	back := strings.Split(lost.text, `href="/people?change=`)
@@ -119,6 +119,31 @@ func TestLanguages(t *testing.T) {
 		"language": {"de"}, "theme": {"dark"}, "to": {"/people"},
 	})
 	chosen.mustHave(t, `lang="de"`, `data-theme="dark"`, "Person suchen")
+}
+
+// returnPath matches the page to which a change of language returns.
+var returnPath = regexp.MustCompile(`name="to" value="([^"]*)"`)
+
+// TestLanguageKeepsInput switches the language on the response to a form.
+func TestLanguageKeepsInput(t *testing.T) {
+	t.Parallel()
+	b := open(t, newClient(t))
+	person := b.find(anna).path
+
+	for path, field := range map[string]string{
+		"/people":                   "subject",
+		person + "/record/withdraw": "proof",
+		person + "/record/move":     "address",
+		person + "/record/erase":    "proof",
+		person + "/letter":          "also",
+	} {
+		const typed = "0171 1234567, 0171 7654321"
+		failed := b.post(path, http.StatusBadRequest, url.Values{field: {typed}})
+		to := html.UnescapeString(returnPath.FindStringSubmatch(failed.text)[1])
+
+		b.post("/settings", http.StatusOK, url.Values{"language": {"de"}, "to": {to}}).
+			mustHave(t, `<html lang="de"`, typed)
+	}
 }
 
 func TestLocalPath(t *testing.T) {
@@ -228,8 +253,9 @@ func TestFailuresOfWrites(t *testing.T) {
 		"Nothing was recorded</h": &client.WriteError{Err: client.ErrUnreachable},
 	} {
 		page := httptest.NewRecorder()
-		c.serve(func(*request) error { return err })(page,
-			httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/people/x", nil))
+		form := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/people/x", nil)
+		form.SetPathValue("action", actionWithdraw)
+		c.serve(func(*request) error { return err })(page, form)
 		if !strings.Contains(page.Body.String(), want) {
 			t.Errorf("error page for %v is missing %q:\n%s", err, want, page.Body)
 		}
@@ -280,16 +306,11 @@ func TestFormOutlivesSession(t *testing.T) {
 		fields.Set("token", name)
 		return b.post("/sign-in", http.StatusOK, fields)
 	}
-	lapse := func() {
-		for id := range b.console.sessions.open {
-			b.console.sessions.lapse(id)
-		}
-	}
 	signIn(reply{}, "mara")
 	path := b.find(anna).path
 	form := url.Values{"scope": {"newsletter/email"}, "proof": {"tickets/4471"}}
 
-	lapse()
+	b.expireSession()
 	lost := b.post(path+"/record/withdraw", http.StatusOK, form)
 	lost.mustHave(t, "The form is kept")
 	if lost.path != "/sign-in" { // without a redirect, Back would prompt to resubmit
@@ -302,17 +323,24 @@ func TestFormOutlivesSession(t *testing.T) {
 		`value="newsletter/email" checked`)
 
 	confirmed := b.post(path+"/record/withdraw", http.StatusOK, form).fields()
-	lapse()
+	b.expireSession()
 	again := signIn(b.post(path+"/record/withdraw", http.StatusOK, confirmed), "mara")
 	again.mustHave(t, "Record this?", "tickets/4471", anna)
+	confirmed = again.fields()
+	confirmed.Set("unknown", "yes")
+	b.post(path+"/record/withdraw", http.StatusOK, confirmed).
+		mustHave(t, "The withdrawal is recorded")
+	if n := countEvents(t, dial(t, address, client.WithToken("mara"))); n != 1 {
+		t.Errorf("got %d events after resuming the form, want 1", n)
+	}
 
-	lapse()
+	b.expireSession()
 	signIn(b.post("/people", http.StatusOK, url.Values{"subject": {anna}}), "mara").
 		mustHave(t, `name="subject" value="`+anna+`"`)
-	lapse()
+	b.expireSession()
 	signIn(b.get(path, http.StatusOK), "mara").mustHave(t, "<h1>"+anna+"</h1>")
 
-	lapse()
+	b.expireSession()
 	lost = b.post(path+"/record/withdraw", http.StatusOK, form)
 	fields := lost.fields()
 	fields.Set("token", "jonas")

@@ -148,6 +148,13 @@ func (b *browser) openLink() {
 	b.get(link.RequestURI(), http.StatusOK)
 }
 
+// expireSession ends the console's sessions as their idle timeout does.
+func (b *browser) expireSession() {
+	for id := range b.console.sessions.open {
+		b.console.sessions.lapse(id)
+	}
+}
+
 // reply is an HTTP response and its final path after redirects.
 type reply struct {
 	path, text string
@@ -220,6 +227,15 @@ func (p reply) mustHave(tb testing.TB, texts ...string) {
 	for _, text := range texts {
 		if !strings.Contains(p.text, text) {
 			tb.Errorf("page %s doesn't contain %q:\n%s", p.path, text, p.text)
+		}
+	}
+}
+
+func (p reply) mustLack(tb testing.TB, texts ...string) {
+	tb.Helper()
+	for _, text := range texts {
+		if strings.Contains(p.text, text) {
+			tb.Errorf("page %s contains %q:\n%s", p.path, text, p.text)
 		}
 	}
 }

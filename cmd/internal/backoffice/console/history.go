@@ -38,6 +38,7 @@ type historyData struct {
 // historyChoice is a filter for the history.
 type historyChoice struct {
 	Name     string // value of the "show" URL parameter
+	Path     string // the current page with this filter
 	Count    int
 	IsChosen bool
 }
@@ -70,7 +71,8 @@ func (r *request) history(
 	words *people.Renderer, events []*consentv1.RecordedEvent,
 	denied map[*consentv1.RecordedEvent]*people.PastDecision,
 ) (data historyData) {
-	chosen := r.URL.Query().Get("show")
+	query := r.URL.Query()
+	chosen := query.Get("show")
 	counts := map[string]int{}
 	var shown []eventData
 	for _, event := range slices.Backward(events) {
@@ -102,7 +104,13 @@ func (r *request) history(
 	// Offer filters only if the history contains use events.
 	for _, part := range [...]string{"", historyAnswers, historyUses, historyDenied} {
 		if counts[historyUses] > 0 && counts[part] > 0 {
-			data.Choices = append(data.Choices, historyChoice{part, counts[part], part == chosen})
+			query.Set("show", part)
+			data.Choices = append(data.Choices, historyChoice{
+				Name:     part,
+				Path:     r.URL.Path + "?" + query.Encode(),
+				Count:    counts[part],
+				IsChosen: part == chosen,
+			})
 		}
 	}
 	return data

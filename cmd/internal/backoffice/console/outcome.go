@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"math"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -29,22 +31,22 @@ type outcome struct {
 	person
 	*action
 	RequestID string
+	// sent is when the form was first sent, by the servers' clock. It is zero if that is unknown.
+	sent     time.Time
+	outdated []string // see findOutdated
 
 	// mutex protects the fields below.
 	mutex sync.Mutex
-	// Events are the form's events. An opt-out that takes effect now has no timestamp until it is
-	// written.
+	// Events are the form's events. Every attempt sends them unchanged, because the server would
+	// take different events for a new write, and record their opt-outs again.
 	Events []*consentv1.Event
 	// attempt is closed when the current write attempt finishes. It is nil if no attempt is in
 	// flight.
 	attempt chan struct{}
-	// sent is when the form was first sent, by the servers' clock. It is zero if that is unknown.
-	sent    time.Time
-	isRetry bool  // an earlier attempt failed
 	inDoubt bool  // an attempt may have been committed
 	err     error // error of the last attempt
-	// Reply is nil before the write has succeeded.
-	Reply *consentv1.WriteEventsResponse
+	// reply is nil before the write has succeeded.
+	reply *consentv1.WriteEventsResponse
 	// Receipt is the erasure receipt. It is nil if the caller lacks the read role.
 	Receipt *people.Receipt
 	// everywhereAt is when the write is in effect everywhere, by the local clock. It is zero if the
@@ -70,12 +72,15 @@ func (r *request) record(events []*consentv1.Event) error {
 			"Dieses Formular ist unvollständig: bitte neu öffnen",
 		}
 	}
-	now := r.console.clock.now()
+	sent := cmp.Or(r.firstSent(), r.console.clock.now())
 	a := r.action()
 
-	// An id without a record may be a typo, so ask the user to confirm it before the first write.
+	// An id without a record may be a typo, and a new address with a record may be a stranger's. So
+	// the user has to confirm either before the first write.
 	_, isSent := r.session.outcomes.Load(requestID)
-	if !isSent && r.PostFormValue("unknown") == "" && r.isUnknown(r.who.ID) {
+	lacksIDAnswer := !isSent && r.PostFormValue("unknown") == "" && r.isUnknown(r.who.ID)
+	lacksLinkAnswer := !isSent && r.PostFormValue("same") == "" && r.mayLinkStranger()
+	if lacksIDAnswer || lacksLinkAnswer {
 		mistake := r.say(phrase{
 			"Say whether this is the right person", "Bitte sagen, ob das die richtige Person ist",
 		})
@@ -85,12 +90,14 @@ func (r *request) record(events []*consentv1.Event) error {
 		return r.preview(http.StatusBadRequest, events, mistake)
 	}
 
-	next := &outcome{person: r.who, action: a, RequestID: requestID, Events: events, sent: now}
-	if first := r.firstSent(); !first.IsZero() {
-		next.sent = first
-		next.isRetry = true
-	}
-	kept, _ := r.session.outcomes.LoadOrStore(requestID, next)
+	kept, _ := r.session.outcomes.LoadOrStore(requestID, &outcome{
+		person:    r.who,
+		action:    a,
+		RequestID: requestID,
+		sent:      sent,
+		outdated:  r.PostForm["outdated"],
+		Events:    datedDenials(events, sent),
+	})
 	o := kept.(*outcome) //nolint:errcheck // the only type in the map
 
 	// The write continues if the browser disconnects, or the page times out.
@@ -139,7 +146,7 @@ func (r *request) showAttempt(o *outcome) error {
 	// If the request id has expired, show the form or its preview again with a new request id.
 	isExpired := errors.Is(o.err, consent.ErrRequestExpired)
 	switch {
-	case o.Reply != nil:
+	case o.reply != nil:
 		return r.redirect(r.who.Path + "/recorded/" + o.RequestID)
 	case isExpired && o.Name != actionErase:
 		r.PostForm.Set("late", "yes")
@@ -182,24 +189,23 @@ func (o *outcome) begin(r *request) <-chan struct{} {
 		return o.attempt
 	}
 	ended := make(chan struct{})
-	if o.Reply != nil {
+	if o.reply != nil {
 		close(ended)
 		return ended
 	}
 
 	o.attempt = ended
 	events := o.Events
-	if o.isRetry {
-		events = datedDenials(events, o.sent)
-	}
 	ctx := context.WithoutCancel(r.Context())
 	go func() {
-		reply, receipt, err := o.write(ctx, r, events)
-		if errors.Is(err, consent.ErrRequestReused) {
-			// The first attempt was committed after all. Resend its original events to get the
-			// result.
-			reply, receipt, err = o.write(ctx, r, o.Events)
-		}
+		// The write waits only for the commit, because the staleness bound may be longer than a
+		// page can wait.
+		reply, receipt, err := r.write(ctx, &consentv1.WriteEventsRequest{
+			RequestId: o.RequestID,
+			Events:    events,
+			Compare:   true,
+			WaitFor:   consentv1.WaitFor_WAIT_FOR_COMMITTED,
+		})
 
 		o.mutex.Lock()
 		defer o.mutex.Unlock()
@@ -212,10 +218,9 @@ func (o *outcome) begin(r *request) <-chan struct{} {
 		}
 
 		o.err = err
-		o.isRetry = true
 		o.attempt = nil
 		if err == nil {
-			o.Reply = reply
+			o.reply = reply
 			o.Receipt = receipt
 			o.Events = stamped(events, reply)
 		}
@@ -225,19 +230,6 @@ func (o *outcome) begin(r *request) <-chan struct{} {
 		close(ended)
 	}()
 	return ended
-}
-
-// write writes events under the form's request id. It waits only for the commit, because the
-// staleness bound may be longer than a page can wait.
-func (o *outcome) write(
-	ctx context.Context, r *request, events []*consentv1.Event,
-) (*consentv1.WriteEventsResponse, *people.Receipt, error) {
-	return r.write(ctx, &consentv1.WriteEventsRequest{
-		RequestId: o.RequestID,
-		Events:    events,
-		Compare:   true,
-		WaitFor:   consentv1.WaitFor_WAIT_FOR_COMMITTED,
-	})
 }
 
 // mayBeRecorded reports whether a write attempt is in flight, or may have been committed without a
@@ -287,7 +279,10 @@ func (c *serverClock) now() time.Time {
 	if c.stamp.IsZero() {
 		return time.Time{}
 	}
-	return c.stamp.Add(time.Since(c.askedAt))
+
+	// The monotonic clock stops while a laptop sleeps, and the wall clock can be set back.
+	elapsed := max(time.Since(c.askedAt), time.Since(c.askedAt.Round(0)))
+	return c.stamp.Add(elapsed)
 }
 
 // update records a response's timestamp, and the local time at which its request was sent.
@@ -343,7 +338,45 @@ func (r *request) outcome(requestID string) *outcome {
 func (o *outcome) isRecorded() bool {
 	o.mutex.Lock()
 	defer o.mutex.Unlock()
-	return o.Reply != nil
+	return o.reply != nil
+}
+
+// recordedData is the template data for a result page.
+type recordedData struct {
+	*outcome
+	effect
+	// Unconfirmed is a URL query that prefills the form for confirming the recorded consents.
+	Unconfirmed template.URL
+	Denied      int // number of uses that weren't allowed
+}
+
+// describeOutcome describes a successful write, given what is now recorded under its id.
+func (r *request) describeOutcome(o *outcome, held *people.Subject) recordedData {
+	data := recordedData{
+		outcome: o,
+		effect:  r.describeEffect(o.Events, o.reply, held.Record, o.outdated),
+		Denied:  len(held.Denied),
+	}
+
+	asked := askedFor(o.Events)
+	isCorrected := slices.ContainsFunc(held.Events, func(e *consentv1.RecordedEvent) bool {
+		isAsked := e.GetRevision() == o.reply.GetRevision() &&
+			e.GetEvent().GetKind() == asked.GetKind()
+		return isAsked && e.GetRetractedAt() != nil
+	})
+	if isCorrected {
+		data.NoEffect = r.say(correctedSince)
+	}
+
+	unconfirmed := url.Values{}
+	for _, m := range data.Missing {
+		if m.Why == "" {
+			unconfirmed.Add("scope", m.Permission)
+			unconfirmed.Set("proof", asked.GetEvidence().GetReference())
+		}
+	}
+	data.Unconfirmed = template.URL(unconfirmed.Encode())
+	return data
 }
 
 // showOutcome shows the events that a form recorded. The page is available until the session ends.
@@ -353,38 +386,28 @@ func showOutcome(r *request) error {
 		return errNotFound
 	}
 
-	data := struct {
-		*outcome
-		Words     *people.Renderer
-		Missing   []missing
-		Remaining []people.AnswerText // see stillAllowed
-		// Unconfirmed is a URL query that prefills the form for confirming the recorded consents.
-		Unconfirmed template.URL
-		New         *person // the person's new address
-		Entries     []people.EventText
-		Denied      int // number of uses that weren't allowed
-	}{outcome: o, Words: r.words(0)}
-
-	var linked string
-	data.Entries, linked = describeWrite(data.Words, o.Events)
-	if linked != "" {
-		data.New = &person{linked, r.pathOf(linked, linked)}
-	}
-
 	// Ignore read errors, because the events are already recorded.
+	held := new(people.Subject)
 	if file, err := r.tenant().Read(r.Context(), o.ID); err == nil {
-		data.Denied = len(file.Subjects[0].Denied)
+		held = &file.Subjects[0]
+	}
+	return r.render(http.StatusOK, "recorded", r.describeOutcome(o, held))
+}
+
+// confirmOutcome sends the letter for a write. If the write has no effect, it returns to the result
+// page, which says why.
+func confirmOutcome(r *request) error {
+	o := r.outcome(r.PathValue("request"))
+	if o == nil {
+		return errNotFound
+	}
+	file, err := r.tenant().Read(r.Context(), o.ID)
+	if err != nil {
+		return err
 	}
 
-	data.Remaining = stillAllowed(data.Words, o.Reply, o.Events[0])
-	data.Missing = findMissing(data.Words, o.Reply, o.Events)
-	unconfirmed := url.Values{}
-	for _, m := range data.Missing {
-		if m.Why == "" {
-			unconfirmed.Add("scope", m.Permission)
-			unconfirmed.Set("proof", o.Events[len(o.Events)-1].GetEvidence().GetReference())
-		}
+	if r.describeOutcome(o, &file.Subjects[0]).NoEffect != "" {
+		return r.redirect(r.URL.Path)
 	}
-	data.Unconfirmed = template.URL(unconfirmed.Encode())
-	return r.render(http.StatusOK, "recorded", data)
+	return sendConfirmation(r)
 }

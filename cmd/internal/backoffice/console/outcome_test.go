@@ -92,6 +92,7 @@ func TestRetryKeepsOriginalTime(t *testing.T) {
 		{"an objection", "object", url.Values{"kind": {"marketing"}}, false},
 		{"a new address", "move", url.Values{"address": {newAnna}}, false},
 		{"a write without a reply", "withdraw", url.Values{"scope": {"newsletter/email"}}, true},
+		{"a new address without a reply", "move", url.Values{"address": {newAnna}}, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -114,10 +115,10 @@ func TestRetryKeepsOriginalTime(t *testing.T) {
 			b.post(path, http.StatusOK, form).mustHave(t, "recorded</h1>")
 			list := events(t, c, anna)
 			want := 2 // the consent and the opt-out
-			if tt.arrives {
-				want++ // the server rejects the dated retry, but records its opt-out
+			if tt.action == actionMove {
+				want++ // the link
 			}
-			if len(list) != want && tt.action != "move" {
+			if len(list) != want {
 				t.Errorf("got %d events, want %d", len(list), want)
 			}
 			for _, e := range list[1:] {
@@ -161,6 +162,55 @@ func TestOutageBeforePreview(t *testing.T) {
 	if at := events(t, c, anna)[1].GetEvent().GetOccurredAt().AsTime(); at.After(after) {
 		t.Errorf("withdrawal time = %s, want no later than %s", at, after)
 	}
+}
+
+// TestLostReplyAndExpiredSession resends an opt-out whose reply was lost, after the session has
+// expired. No page may claim that the opt-out isn't recorded.
+func TestLostReplyAndExpiredSession(t *testing.T) {
+	t.Parallel()
+	address := newServer(t, nil)
+	c, network := dial(t, address), &outage{arrives: true, code: codes.Unknown}
+	write(t, c, grant(time.Hour, "newsletter/email"))
+	b := open(t, network.dial(t, address))
+	path := b.find(anna).path + "/record/withdraw"
+	form := b.post(path, http.StatusOK, url.Values{"scope": {"newsletter/email"}}).fields()
+
+	network.down.Store(true)
+	failed := b.post(path, http.StatusBadGateway, form)
+	network.down.Store(false)
+
+	b.expireSession()
+	closed := b.post(path, http.StatusForbidden, failed.fields())
+	closed.mustHave(t, "Your last click recorded nothing", "The form is kept")
+
+	b.openLink()
+	_, back, _ := strings.Cut(closed.text, `class="button first" href="`)
+	back, _, _ = strings.Cut(back, `"`)
+	preview := b.get(back, http.StatusOK)
+	preview.mustHave(t, "It isn&#39;t known whether this was recorded")
+	preview.mustLack(t, "Nothing is recorded yet")
+
+	b.post(path, http.StatusOK, preview.fields()).mustHave(t, "The withdrawal is recorded")
+	if n := countEvents(t, c); n != 2 {
+		t.Errorf("got %d events, want 2 (the consent and one withdrawal)", n)
+	}
+}
+
+// TestPreviewAfterLostReply returns to a preview while the server is still down.
+func TestPreviewAfterLostReply(t *testing.T) {
+	t.Parallel()
+	address := newServer(t, nil)
+	network := &outage{arrives: true, forAll: true, code: codes.Unknown}
+	write(t, dial(t, address), grant(time.Hour, "newsletter/email"))
+	b := open(t, network.dial(t, address))
+	path := b.find(anna).path + "/record/withdraw"
+	form := b.post(path, http.StatusOK, url.Values{"scope": {"newsletter/email"}}).fields()
+
+	network.down.Store(true)
+	b.post(path, http.StatusBadGateway, form)
+	page := b.get(path+"?preview="+form.Get("request_id"), http.StatusServiceUnavailable)
+	page.mustHave(t, "It isn&#39;t known whether this was recorded")
+	page.mustLack(t, "Nothing is recorded yet")
 }
 
 // TestServerClock checks that the estimated server time is never earlier than a timestamp that a

@@ -130,7 +130,7 @@ func TestLetter(t *testing.T) {
 	write(t, c, grant(testDay, "newsletter/email"), withdrawn, use(time.Minute, "newsletter/email"), other)
 	b := open(t, c)
 	path := b.find(anna).path + "/letter"
-	b.get(path, http.StatusOK).mustHave(t, "used after an opt-out: 1.", "The policy doesn&#39;t fully say")
+	b.get(path, http.StatusOK).mustHave(t, ": 1. <a href=", "The policy doesn&#39;t fully say")
 	b.post(path, http.StatusBadRequest, url.Values{"language": {"fr"}}).
 		mustHave(t, "Choose the language")
 	b.post(path, http.StatusBadRequest, url.Values{"language": {"de"}, "also": {"customer 1001"}}).

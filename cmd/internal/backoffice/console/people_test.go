@@ -1,9 +1,11 @@
 package console
 
 import (
+	"html"
 	"maps"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -100,16 +102,6 @@ func TestPastAnswers(t *testing.T) {
 		"By what was recorded then, consentd answered: Allowed.")
 }
 
-func TestExport(t *testing.T) {
-	t.Parallel()
-	c := newClient(t)
-	write(t, c, grant(time.Hour, "newsletter/email"))
-	b := open(t, c)
-	file := b.get(b.find(anna).path+"/export", http.StatusOK)
-	file.mustHave(t, `{"subject":"`+anna+`"`)
-	file.mustBeNamed(t, "export.json")
-}
-
 func TestIncompleteFormsRecordNothing(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
@@ -143,7 +135,7 @@ func TestOptOutDateWithoutTime(t *testing.T) {
 	b := open(t, newClient(t))
 	path := b.find(anna).path
 	for clock, want := range map[string]string{
-		"": "15 March 2026, 23:59", "10:30": "15 March 2026, 10:30",
+		"": "15 March 2026", "10:30": "15 March 2026, 10:30",
 	} {
 		at := url.Values{"scope": {"*"}, "at": {"2026-03-15"}, "time": {clock}}
 		b.post(path+"/record/withdraw", http.StatusOK, at).mustHave(t, want)
@@ -374,5 +366,27 @@ func TestBackToLatePreview(t *testing.T) {
 		for _, id := range []string{fields.Get("request_id"), old.String()} {
 			b.get(path+"?preview="+id, http.StatusOK).mustHave(t, "The consent is recorded")
 		}
+	}
+}
+
+// TestFiltersKeepThePastTime follows each filter of the history at another time.
+func TestFiltersKeepThePastTime(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	write(t, c, onMarch15(8, grant(0, "newsletter/email")))
+	for _, permission := range []string{"newsletter/email", "newsletter/post"} {
+		write(t, c, onMarch15(9, eventOf(consentv1.EventKind_EVENT_KIND_USED, permission)))
+	}
+	b := open(t, c)
+
+	past := b.get(b.find(anna).path+"/past?at=2026-03-15&time=10:30", http.StatusOK)
+	filters := regexp.MustCompile(`href="([^"#]*show=[^"#]*)#history"`).
+		FindAllStringSubmatch(past.text, -1)
+	if len(filters) != 4 {
+		t.Fatalf("got %d filters, want 4:\n%s", len(filters), past.text)
+	}
+	for _, filter := range filters {
+		b.get(html.UnescapeString(filter[1]), http.StatusOK).
+			mustHave(t, "15 March 2026, 10:30", filter[0]+` aria-current="true"`)
 	}
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
-	"github.com/consentd/consentd/internal/api/answerdiff"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -25,7 +24,6 @@ import (
 type formData struct {
 	person
 	*action
-	Words        *people.Renderer
 	Events       []eventData     // events that can be corrected
 	Facts        []people.Fact   // recorded attributes
 	Wishes       []wish          // denied permissions that a new consent may allow
@@ -33,8 +31,8 @@ type formData struct {
 	IsSuppressed bool            // the person is on the suppression list
 	Channels     []channel       // choices in the bounce form
 	Receipt      *people.Receipt // erasure preview; nil without the read role
-	Changes      []changes       // decisions that an erasure would change
-	IsUnclear    bool            // Changes couldn't be computed
+	effect                       // of an erasure; other forms use only Words
+	IsUnclear    bool            // the effect couldn't be computed
 	IsUnknown    bool            // the person to erase has no record
 	RequestID    string
 	Mistake      string     // validation error for the submitted form
@@ -80,7 +78,7 @@ func (r *request) renderForm(status int, mistake string) error {
 	data := formData{
 		person:    r.who,
 		action:    r.action(),
-		Words:     r.words(0),
+		effect:    effect{Words: r.words(0)},
 		RequestID: newRequestID(),
 		Mistake:   mistake,
 		Wrong:     r.wrong,
@@ -235,6 +233,20 @@ func (r *request) goToPreview() error {
 // draftKey returns the key of an unconfirmed form in the session's drafts.
 func draftKey(id, action, person string) string { return id + " " + action + " " + person }
 
+// keepDraft saves the submitted form as the person's draft with the given id, and returns the path
+// that reopens it. A confirmed form reopens as its preview.
+func (r *request) keepDraft(in *work, id, person string) (path string) {
+	fields := maps.Clone(r.PostForm)
+	view := "change"
+	if fields.Has("confirmed") {
+		view = "preview"
+		fields.Del("confirmed")
+	}
+
+	in.drafts.Store(draftKey(id, r.PathValue("action"), person), fields)
+	return r.URL.Path + "?" + view + "=" + id
+}
+
 // formLife is how long a form can be submitted before servers reject its request id as too old.
 const formLife = 10 * time.Minute
 
@@ -295,28 +307,14 @@ func showForm(r *request) error {
 type previewData struct {
 	person
 	*action
-	Words     *people.Renderer
-	Events    []people.EventText             // events to record or correct
-	Reply     *consentv1.WriteEventsResponse // response to the dry run
-	Sent      url.Values                     // the form's fields, which the confirmation sends again
-	Changes   []changes
-	Missing   []missing
-	Remaining []people.AnswerText // see stillAllowed
-	NewID     string              // id that the person will be linked with
-	IsUnknown bool                // the person has no record, so the form asks for confirmation
+	effect
+	Sent      url.Values // the form's fields, which the confirmation sends again
+	IsUnknown bool       // the person has no record, so the form asks for confirmation
+	IsTaken   bool       // see mayLinkStranger
 	// IsUnclear is set if the decisions are unavailable. An opt-out can still be recorded.
 	IsUnclear bool
 	Mistake   string
 }
-
-// changes lists the decisions that a write changes for one of a person's ids.
-type changes struct {
-	ID      string // empty for linked ids, which are stored only as pseudonyms
-	IDs     int    // number of ids with these changes; only linked ids are grouped
-	Answers []change
-}
-
-type change struct{ Before, After people.AnswerText }
 
 // preview performs a dry run of the form's events, and shows the resulting changes.
 func (r *request) preview(status int, events []*consentv1.Event, mistake string) error {
@@ -336,13 +334,15 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 		return err
 	}
 
+	// A failed lookup must not prevent an opt-out.
+	record, err := r.quickRecordOf(r.who.ID)
 	data := previewData{
 		person:    r.who,
 		action:    r.action(),
-		Words:     r.words(0),
-		Reply:     reply,
+		effect:    r.describeEffect(stamped(events, reply), reply, record, r.PostForm["outdated"]),
 		Sent:      r.PostForm,
-		IsUnknown: r.isUnknown(r.who.ID),
+		IsUnknown: err == nil && record == nil,
+		IsTaken:   r.mayLinkStranger(),
 		IsUnclear: reply.GetComparison() == nil,
 		Mistake:   mistake,
 	}
@@ -353,7 +353,6 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 		}
 	}
 
-	data.Events, data.NewID = describeWrite(data.Words, stamped(events, reply))
 	if data.Name == actionCorrect {
 		entries, err := r.correctable(data.Words)
 		if err != nil {
@@ -361,41 +360,11 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 		}
 		for _, e := range entries {
 			if e.Name == r.PostFormValue("event") {
-				data.Events = []people.EventText{e.EventText}
+				data.Entries = []people.EventText{e.EventText}
 			}
 		}
 	}
-
-	data.Changes = describeChanges(data.Words, reply.GetComparison())
-	data.Missing = findMissing(data.Words, reply, events)
-	data.Remaining = stillAllowed(data.Words, reply, events[0])
 	return r.render(status, "preview", data)
-}
-
-// stillAllowed returns the permissions that an opt-out names, but leaves allowed, such as those on
-// a contract. It omits permissions with a later consent, which the page lists separately.
-func stillAllowed(
-	words *people.Renderer, reply *consentv1.WriteEventsResponse, ev *consentv1.Event,
-) (list []people.AnswerText) {
-	subjects := reply.GetComparison().GetSubjects()
-	if !people.EventOf(ev).IsDenial() || len(subjects) == 0 {
-		return nil
-	}
-
-	for _, a := range subjects[0].GetAnswers() {
-		name := a.GetPermission()
-		_, widest := answerdiff.Widest(a)
-		isNamed := slices.Contains(ev.GetScope().GetPermissions(), name)
-		isAllowed := a.GetAfter().GetAllowed() || widest.GetAllowed()
-		hasLaterConsent := slices.ContainsFunc(reply.GetLaterConsents(),
-			func(later *consentv1.LaterConsent) bool { return later.GetPermission() == name })
-
-		if isNamed && isAllowed && !hasLaterConsent {
-			answer := people.Answer{Permission: name, Usual: a.GetAfter(), Widest: widest}
-			list = append(list, words.Answer(answer))
-		}
-	}
-	return list
 }
 
 // isBlocking reports whether ev is a blocking event or records a guardian's refusal.
@@ -405,73 +374,29 @@ func isBlocking(ev *consentv1.Event) bool {
 	return people.EventOf(ev).IsDenial() || isRefusal
 }
 
-// stamped returns events with their server-assigned timestamps.
+// stamped returns events with the times that the server gives them. An event without a time, or
+// with one in the future, gets the time of the write.
 func stamped(events []*consentv1.Event, reply *consentv1.WriteEventsResponse) []*consentv1.Event {
 	events = slices.Clone(events)
 	for i, e := range events {
 		events[i] = proto.CloneOf(e)
-		events[i].OccurredAt = cmp.Or(e.GetOccurredAt(), reply.GetStamp())
+		if at := e.GetOccurredAt(); at == nil || at.AsTime().After(reply.GetStamp().AsTime()) {
+			events[i].OccurredAt = reply.GetStamp()
+		}
 	}
 	return events
-}
-
-// describeWrite renders a write's events as text, and returns the newly linked id, if any.
-func describeWrite(
-	words *people.Renderer, events []*consentv1.Event,
-) (texts []people.EventText, linked string) {
-	for _, e := range events {
-		texts = append(texts, words.Event(&consentv1.RecordedEvent{Event: e}))
-		if ids := e.GetLinked(); len(ids) > 0 {
-			linked = ids[0]
-		}
-	}
-	return texts, linked
-}
-
-// describeChanges returns the changed decisions for each of a person's ids. Unnamed linked ids with
-// identical changes are grouped. A new reason for the same decision doesn't count as a change.
-func describeChanges(words *people.Renderer, compared *consentv1.Comparison) (list []changes) {
-	for _, s := range compared.GetSubjects() {
-		next := changes{ID: s.GetSubject(), IDs: 1}
-		for _, a := range s.GetAnswers() {
-			widestBefore, widestAfter := answerdiff.Widest(a)
-			c := change{
-				words.Answer(people.Answer{
-					Permission: a.GetPermission(),
-					Usual:      a.GetBefore(),
-					Widest:     widestBefore,
-				}),
-				words.Answer(people.Answer{
-					Permission: a.GetPermission(),
-					Usual:      a.GetAfter(),
-					Widest:     widestAfter,
-				}),
-			}
-			if c.Before.Allowed != c.After.Allowed || c.Before.Partly != c.After.Partly {
-				next.Answers = append(next.Answers, c)
-			}
-		}
-
-		same := slices.IndexFunc(list, func(c changes) bool {
-			return c.ID == "" && next.ID == "" && slices.Equal(c.Answers, next.Answers)
-		})
-		switch {
-		case next.Answers == nil:
-		case same >= 0:
-			list[same].IDs++
-		default:
-			list = append(list, next)
-		}
-	}
-	return list
 }
 
 // isUnknown reports whether an id has no record. It returns false if the lookup fails, so that an
 // opt-out can still be recorded.
 func (r *request) isUnknown(id string) bool {
+	record, err := r.quickRecordOf(id)
+	return err == nil && record == nil
+}
+
+// quickRecordOf is like recordOf, but uses only half of the timeout, to leave time for a write.
+func (r *request) quickRecordOf(id string) (*consentv1.SubjectRecord, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), r.console.o.AnswerTimeout/2)
 	defer cancel()
-	// Use only half of the timeout, to leave time for the write.
-	record, err := r.recordOf(ctx, id)
-	return err == nil && record == nil
+	return r.recordOf(ctx, id)
 }

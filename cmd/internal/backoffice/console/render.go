@@ -173,9 +173,17 @@ func (r *request) render(status int, name string, data any) error {
 		f.Caller = r.session.name
 	}
 	f.Section, _, _ = strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
-	if f.IsForm = r.Method == http.MethodPost; !f.IsForm {
+	f.IsForm = r.Method == http.MethodPost
+
+	// A change of language reloads the page. For the response to a form, it reopens the form.
+	keepsDrafts := f.Section == "people" || f.Section == "policy"
+	switch {
+	case !f.IsForm:
 		f.Path = r.URL.RequestURI()
+	case keepsDrafts && r.session != nil && len(r.PostForm) > 0:
+		f.Path = r.keepDraft(r.session.work, "last-"+f.Section, r.who.ID)
 	}
+
 	var text bytes.Buffer
 	if err := templates[r.language].ExecuteTemplate(&text, name, f); err != nil {
 		return fmt.Errorf("page %s: %w", name, err)
@@ -236,6 +244,11 @@ type failure struct {
 	Path   string // URL of the page that failed
 	IsKept bool   // the failed page is the preview of a saved draft
 	IsFull bool   // the cluster records only blocking events
+	// IsWrite is set if the request would have recorded something. Other pages, such as a result
+	// or its letter, must not claim that nothing was recorded.
+	IsWrite bool
+	// IsInDoubt is set if an earlier submission of the draft may have been recorded.
+	IsInDoubt bool
 	// Again holds the fields of the form that failed, so that the page can offer a retry. The retry
 	// is idempotent.
 	Again url.Values
@@ -285,13 +298,16 @@ func failureOf(err error) (status int, kind string) {
 // consentd's errors never contain one.
 func (r *request) fail(err error) {
 	status, kind := failureOf(err)
+	isLookup := strings.HasPrefix(r.URL.Path, "/people") && r.PathValue("action") == ""
 	page := failure{
-		Kind:   kind,
-		Detail: err.Error(),
-		Person: r.PathValue("person"),
-		Path:   r.URL.RequestURI(),
-		IsKept: r.URL.Query().Has("preview"),
-		IsFull: errors.Is(err, consent.ErrStorageFull),
+		Kind:      kind,
+		Detail:    err.Error(),
+		Person:    r.PathValue("person"),
+		Path:      r.URL.RequestURI(),
+		IsKept:    r.URL.Query().Has("preview"),
+		IsFull:    errors.Is(err, consent.ErrStorageFull),
+		IsWrite:   r.Method == http.MethodPost && !isLookup,
+		IsInDoubt: r.PostForm.Get("late") == "doubt",
 	}
 	page.Missing, _ = errors.AsType[missingRolesError](err)
 	if mistake, found := errors.AsType[*mistakeError](err); found {

@@ -7,8 +7,9 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // revocableReasons maps each denial reason that resubscribing can clear to the kind of block to
@@ -73,6 +74,56 @@ func (r *request) consentFromForm() (*consentv1.Event, error) {
 // confirmed, and adds a "lift" value to the form for each. A decision reports only one reason, so
 // it repeats a dry run of the write until no new reason appears.
 func (r *request) findRevocations(given *consentv1.Event) error {
+	for {
+		answers, err := r.deniedOnceConfirmed(given)
+		if err != nil {
+			return err
+		}
+
+		known := len(r.PostForm["lift"])
+		for _, answer := range answers {
+			name := revocableReasons[answer.GetAfter().GetReason()]
+			lift := name + " " + answer.GetPermission()
+			if name != "" && !slices.Contains(r.PostForm["lift"], lift) {
+				r.PostForm.Add("lift", lift)
+			}
+		}
+		if len(r.PostForm["lift"]) == known {
+			return r.findOutdated(given, answers)
+		}
+	}
+}
+
+// findOutdated adds an "outdated" value to the form for each of the denials that the same consent
+// would avoid if it were given now.
+//
+// Anna opts out at 9:00. Her consent with only that day's date counts from 00:00, because it may
+// have come first.
+func (r *request) findOutdated(given *consentv1.Event, denials []*consentv1.ComparedAnswer) error {
+	if len(denials) == 0 || timeIn(r.PostForm) == "" {
+		return nil
+	}
+
+	fresh := proto.CloneOf(given)
+	fresh.OccurredAt = timestamppb.Now()
+	lasting, err := r.deniedOnceConfirmed(fresh)
+	if err != nil {
+		return err
+	}
+
+	for _, denial := range denials {
+		name := denial.GetPermission()
+		isSame := func(a *consentv1.ComparedAnswer) bool { return a.GetPermission() == name }
+		if !slices.ContainsFunc(lasting, isSame) {
+			r.PostForm.Add("outdated", name)
+		}
+	}
+	return nil
+}
+
+// deniedOnceConfirmed returns the consent's permissions that are denied after a dry run of the
+// form's revocations, the consent and its confirmation.
+func (r *request) deniedOnceConfirmed(given *consentv1.Event) ([]*consentv1.ComparedAnswer, error) {
 	confirmed := &consentv1.Event{
 		Subject:    given.GetSubject(),
 		Kind:       consentv1.EventKind_EVENT_KIND_CONFIRMED,
@@ -83,36 +134,23 @@ func (r *request) findRevocations(given *consentv1.Event) error {
 			Reference: given.GetEvidence().GetReference(),
 		},
 	}
-
-	for isNew := true; isNew; {
-		isNew = false
-		reply, _, err := r.write(r.Context(), &consentv1.WriteEventsRequest{
-			Events:       append(r.withRevocations(given), confirmed),
-			ValidateOnly: true,
-			Compare:      true,
-		})
-		if err != nil {
-			return err
-		}
-
-		// The revocations would apply although the consent doesn't.
-		if len(reply.GetIgnoredConsents()) > 0 {
-			return r.mistake("proof",
-				"This ticket or file belongs to a consent that has ended: enter the new one's",
-				"Dieses Ticket oder Aktenzeichen gehört zu einer beendeten Einwilligung: bitte "+
-					"das der neuen angeben")
-		}
-
-		for _, answer := range denied(reply, given) {
-			name := revocableReasons[answer.GetAfter().GetReason()]
-			lift := name + " " + answer.GetPermission()
-			if name != "" && !slices.Contains(r.PostForm["lift"], lift) {
-				r.PostForm.Add("lift", lift)
-				isNew = true
-			}
-		}
+	reply, _, err := r.write(r.Context(), &consentv1.WriteEventsRequest{
+		Events:       append(r.withRevocations(given), confirmed),
+		ValidateOnly: true,
+		Compare:      true,
+	})
+	if err != nil {
+		return nil, err
 	}
-	return nil
+
+	// The revocations would apply although the consent doesn't.
+	if len(reply.GetIgnoredConsents()) > 0 {
+		return nil, r.mistake("proof",
+			"This ticket or file belongs to a consent that has ended: enter the new one's",
+			"Dieses Ticket oder Aktenzeichen gehört zu einer beendeten Einwilligung: bitte "+
+				"das der neuen angeben")
+	}
+	return denied(reply, given), nil
 }
 
 // withRevocations returns the form's revocation events, followed by the consent.
@@ -162,43 +200,48 @@ func denied(reply *consentv1.WriteEventsResponse, e *consentv1.Event) []*consent
 type missing struct {
 	Permission, Title string
 	Why               string // the cause; empty if only double opt-in is pending
+	IsOutdated        bool   // a later time would allow the permission
 }
 
-// findMissing returns the permissions that remain denied despite the consents in events.
+// findMissing returns the permissions that remain denied despite ev, if it is a consent or a
+// confirmation. outdated is the result of findOutdated.
 func findMissing(
-	words *people.Renderer, reply *consentv1.WriteEventsResponse, events []*consentv1.Event,
+	words *people.Renderer, reply *consentv1.WriteEventsResponse, ev *consentv1.Event,
+	outdated []string,
 ) (list []missing) {
-	for _, event := range events {
-		if !isConsent(event) && event.GetKind() != consentv1.EventKind_EVENT_KIND_CONFIRMED {
-			continue
+	if !isConsent(ev) && ev.GetKind() != consentv1.EventKind_EVENT_KIND_CONFIRMED {
+		return nil
+	}
+
+	for _, answer := range denied(reply, ev) {
+		name, after := answer.GetPermission(), answer.GetAfter()
+		lack := missing{
+			Permission: name,
+			Title:      words.Permission(name),
+			IsOutdated: slices.Contains(outdated, name),
 		}
 
-		for _, answer := range denied(reply, event) {
-			name, after := answer.GetPermission(), answer.GetAfter()
-			lack := missing{Permission: name, Title: words.Permission(name)}
-			if !awaitsConfirmation(event, words.Policy().Permission(name), after.GetReason()) {
-				denial := people.Answer{Permission: name, Usual: after, Widest: after}
-				lack.Why = words.Answer(denial).Why
-			}
-			list = append(list, lack)
+		isPending := isConsent(ev) && !lack.IsOutdated && awaitsConfirmation(answer)
+		if !isPending {
+			denial := people.Answer{Permission: name, Usual: after, Widest: after}
+			lack.Why = words.Answer(denial).Why
 		}
+		list = append(list, lack)
 	}
 	return list
 }
 
-// awaitsConfirmation reports whether a permission that is still denied after event only needs a
-// double opt-in confirmation.
-func awaitsConfirmation(
-	event *consentv1.Event, permission *policy.Permission, reason consentv1.Reason,
-) bool {
+// awaitsConfirmation reports whether a permission that is still denied after a consent only needs
+// a double opt-in confirmation.
+func awaitsConfirmation(answer *consentv1.ComparedAnswer) bool {
+	reason := answer.GetAfter().GetReason()
 	if reason == consentv1.Reason_REASON_UNCONFIRMED {
 		return true
 	}
 
 	// A consent with double opt-in overrides an earlier opt-out only once it is confirmed.
-	needsConfirmation := isConsent(event) && permission != nil && permission.DoubleOptIn
 	isOverridden := revocableReasons[reason] != "" || reason == consentv1.Reason_REASON_SUPPRESSED
-	return needsConfirmation && isOverridden
+	return answer.GetNeedsConfirmation() && isOverridden
 }
 
 // wish is a permission that the person can resubscribe to.

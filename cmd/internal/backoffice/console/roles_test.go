@@ -8,8 +8,13 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/server/callers"
@@ -128,5 +133,31 @@ func TestSignInRequiresServerAuthentication(t *testing.T) {
 		mustHave(t, "Nobody can sign in here")
 	if page := b.get("/people", http.StatusOK); page.path != "/sign-in" {
 		t.Errorf("GET /people without a session ended at %s, want /sign-in", page.path)
+	}
+}
+
+// TestRemovedTokenShowsNobody opens the pages whose ids come from the session.
+func TestRemovedTokenShowsNobody(t *testing.T) {
+	t.Parallel()
+	var isRemoved atomic.Bool
+	reject := grpc.WithChainUnaryInterceptor(func(
+		ctx context.Context, method string, request, reply any, conn *grpc.ClientConn,
+		call grpc.UnaryInvoker, options ...grpc.CallOption,
+	) error {
+		if isRemoved.Load() {
+			return status.Error(codes.Unauthenticated, "unknown token")
+		}
+		return call(ctx, method, request, reply, conn, options...)
+	})
+	b := open(t, dial(t, newServer(t, nil), client.WithDialOptions(reject)))
+	form := b.find(anna).path + "/record/object"
+	_, result := b.say(anna, "object", url.Values{"kind": {"all"}})
+	b.get("/people", http.StatusOK).mustHave(t, anna)
+
+	isRemoved.Store(true)
+	for _, path := range []string{"/people", result.path, form} {
+		page := b.get(path, http.StatusForbidden)
+		page.mustHave(t, "Your access key isn&#39;t valid any more")
+		page.mustLack(t, anna, "Nothing was recorded")
 	}
 }

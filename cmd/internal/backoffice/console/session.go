@@ -207,7 +207,7 @@ var neededRoles = map[string][]string{
 	"object":       {"record", "refuse", "forms"},
 	actionProfile:  {"record", "refuse", "forms"},
 	"restrict":     {"record", "refuse", "forms"},
-	"move":         {"record"},
+	actionMove:     {"record"},
 	"child":        {"record"},
 	actionCorrect:  {"record"},
 	"fact":         {"record"},

@@ -51,8 +51,9 @@ By default, the console is reachable only from this machine, and acts as the cal
 To share the console, set --tls-cert and --tls-key. Users reach it at the names in the
 certificate, sign in with their own token from the callers file, and are limited to that token's
 roles.`,
-		Example: `  consentd console --addr n1:7433 --token-file me.token
-  consentd console --addr n1:7433 --listen 10.0.0.5:7440 --tls-cert console.pem --tls-key console.key`,
+		Example: `  consentd console --addr n1:7433,n2:7433,n3:7433 --token-file me.token
+  consentd console --addr n1:7433,n2:7433,n3:7433 --listen 10.0.0.5:7440 \
+      --tls-cert console.pem --tls-key console.key`,
 		Args: cli.NoArguments,
 		RunE: c.WrapRun(func(cmd *cobra.Command, _ []string) error {
 			f.options.CommandFlags = connectionFlags(cmd)
@@ -118,6 +119,7 @@ func runConsole(ctx context.Context, c *cli.Context, f *consoleFlags) error {
 	defer listener.Close() //nolint:errcheck // the server may have closed it
 
 	options := f.options
+	options.Servers = c.Addr
 	options.Tenant = c.NamedTenant()
 	options.Zone = f.zone.Location
 	options.Logger = c.NewLogger(slog.LevelInfo)

@@ -1,0 +1,285 @@
+package console
+
+import (
+	"slices"
+	"time"
+
+	"github.com/consentd/consentd/cmd/internal/backoffice/people"
+	"github.com/consentd/consentd/internal/api/answerdiff"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+)
+
+// effect describes what a form's write does, according to the server. The preview and the result
+// page share it.
+type effect struct {
+	Words     *people.Renderer
+	Reply     *consentv1.WriteEventsResponse
+	Entries   []people.EventText
+	Move      *moveData // nil for other forms
+	Changes   []changes
+	Missing   []missing
+	Remaining []people.AnswerText // see stillAllowed
+	// NoEffect says why the write doesn't do what the person asked for. It is empty if the write
+	// does so, at least in part.
+	NoEffect string
+}
+
+// describeEffect describes a write or its dry run. events have their final times. record is the
+// person's current record, or nil if it is unknown. outdated is the result of findOutdated.
+func (r *request) describeEffect(
+	events []*consentv1.Event, reply *consentv1.WriteEventsResponse,
+	record *consentv1.SubjectRecord, outdated []string,
+) effect {
+	words := r.words(0)
+	asked := askedFor(events)
+	e := effect{
+		Words:     words,
+		Reply:     reply,
+		Move:      r.describeMove(events),
+		Changes:   describeChanges(words, reply.GetComparison()),
+		Missing:   findMissing(words, reply, asked, outdated),
+		Remaining: stillAllowed(words, reply, asked),
+	}
+
+	for _, ev := range events {
+		entry := words.Event(&consentv1.RecordedEvent{Event: ev})
+		if ev.GetSubject() != r.who.ID {
+			entry.Text = ev.GetSubject() + ": " + entry.Text
+		}
+		e.Entries = append(e.Entries, entry)
+	}
+
+	// The link of a move always applies.
+	if e.Move == nil {
+		e.NoEffect = r.say(e.whyNoEffect(asked, record))
+	}
+	return e
+}
+
+// askedFor returns the event that the person asked for. A consent follows its revocations.
+func askedFor(events []*consentv1.Event) *consentv1.Event { return events[len(events)-1] }
+
+// whyNoEffect returns the reason why the event that the person asked for has no effect, or the zero
+// phrase. A repeated opt-out changes nothing either, but is in effect.
+func (e *effect) whyNoEffect(asked *consentv1.Event, record *consentv1.SubjectRecord) phrase {
+	isSuperseded := !slices.ContainsFunc(e.Reply.GetEffects(), func(one consentv1.Effect) bool {
+		return one != consentv1.Effect_EFFECT_SUPERSEDED
+	})
+
+	switch {
+	case len(e.Reply.GetStillRetracted()) > 0:
+		return sameAsCorrected
+	case len(e.Reply.GetIgnoredConsents()) > 0:
+		return proofUsedBefore
+	}
+
+	switch asked.GetKind() {
+	case consentv1.EventKind_EVENT_KIND_UNRESTRICTED:
+		isOlder := !restrictedAt(record).Before(asked.GetOccurredAt().AsTime())
+		if isOlder || e.leavesRestricted() {
+			return restrictionIsNewer
+		}
+
+	case consentv1.EventKind_EVENT_KIND_RESTRICTED:
+		if isSuperseded && !e.leavesRestricted() {
+			return laterEntryApplies
+		}
+
+	case consentv1.EventKind_EVENT_KIND_GRANTED:
+		if e.deniesAllOf(asked) {
+			return staysDenied
+		}
+
+	case consentv1.EventKind_EVENT_KIND_CONFIRMED:
+		if e.deniesAllOf(asked) {
+			return confirmsNothing
+		}
+
+	case consentv1.EventKind_EVENT_KIND_WITHDRAWN, consentv1.EventKind_EVENT_KIND_OBJECTED:
+		if e.stopsNothing(asked) {
+			return staysAllowed
+		}
+
+	case consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, consentv1.EventKind_EVENT_KIND_DELIVERABLE:
+		if isSuperseded {
+			return laterEntryApplies
+		}
+
+	default:
+	}
+	return phrase{}
+}
+
+// The reasons why a write has no effect.
+var (
+	sameAsCorrected = phrase{
+		"The same entry was marked as wrong. If it is right, record it with another ticket or " +
+			"file.",
+		"Derselbe Eintrag wurde als falsch markiert. Wenn er stimmt, bitte mit einem anderen " +
+			"Ticket oder Aktenzeichen erfassen.",
+	}
+	correctedSince = phrase{
+		"This entry has since been marked as wrong.",
+		"Dieser Eintrag wurde inzwischen als falsch markiert.",
+	}
+	proofUsedBefore = phrase{
+		"This ticket or file was already used before a later restriction, opt-out or bounce, so " +
+			"this counts as a repeat of the old request. If it is new, enter its own ticket or " +
+			"file.",
+		"Dieses Ticket oder Aktenzeichen wurde schon vor einer späteren Einschränkung, einem " +
+			"Widerspruch oder Rückläufer verwendet. Deshalb gilt das als Wiederholung des alten " +
+			"Anliegens. Ist es neu, bitte sein eigenes Ticket oder Aktenzeichen angeben.",
+	}
+	restrictionIsNewer = phrase{
+		"The data stays restricted, because the restriction is newer than this end. A day " +
+			"without a time counts from 00:00. If the restriction ended later, enter the time " +
+			"of day, or leave the day empty.",
+		"Die Daten bleiben eingeschränkt, weil die Einschränkung neuer ist als dieses Ende. Ein " +
+			"Tag ohne Uhrzeit gilt ab 00:00. Endete sie später, bitte die Uhrzeit angeben oder " +
+			"den Tag leer lassen.",
+	}
+	laterEntryApplies = phrase{
+		"A later entry in the history applies instead. If this came after it, enter the time of " +
+			"day, or leave the day empty.",
+		"Stattdessen gilt ein späterer Eintrag im Verlauf. Kam das erst danach, bitte die " +
+			"Uhrzeit angeben oder den Tag leer lassen.",
+	}
+	confirmsNothing = phrase{
+		"A confirmation needs an earlier consent that still applies. A day without a time counts " +
+			"from 00:00: for a consent of the same day, enter the time of day, or leave the day " +
+			"empty.",
+		"Eine Bestätigung braucht eine frühere Einwilligung, die noch gilt. Ein Tag ohne Uhrzeit " +
+			"gilt ab 00:00: bei einer Einwilligung vom selben Tag bitte die Uhrzeit angeben oder " +
+			"den Tag leer lassen.",
+	}
+	staysDenied = phrase{
+		"What the person asked for stays denied, for the reason below.",
+		"Was die Person möchte, ist weiter nicht erlaubt. Der Grund steht unten.",
+	}
+	staysAllowed = phrase{
+		"What the person opted out of stays allowed, for the reason below.",
+		"Was die Person nicht mehr möchte, bleibt erlaubt. Der Grund steht unten.",
+	}
+)
+
+// leavesRestricted reports whether a restriction denies something after the write.
+func (e *effect) leavesRestricted() bool {
+	subjects := e.Reply.GetComparison().GetSubjects()
+	return len(subjects) > 0 &&
+		slices.ContainsFunc(subjects[0].GetAnswers(), func(a *consentv1.ComparedAnswer) bool {
+			return a.GetAfter().GetReason() == consentv1.Reason_REASON_RESTRICTED
+		})
+}
+
+// deniesAllOf reports whether each of the event's permissions stays denied, and for another reason
+// than a pending double opt-in.
+func (e *effect) deniesAllOf(ev *consentv1.Event) bool {
+	isPending := func(lack missing) bool { return lack.Why == "" }
+	return len(e.Missing) == len(ev.GetScope().GetPermissions()) &&
+		!slices.ContainsFunc(e.Missing, isPending) && len(e.Missing) > 0
+}
+
+// stopsNothing reports whether an opt-out changes no decision, and leaves something allowed that it
+// was meant to stop.
+func (e *effect) stopsNothing(optOut *consentv1.Event) bool {
+	spared := map[string]bool{}
+	for _, answer := range e.Remaining {
+		spared[answer.Permission] = true
+	}
+	for _, later := range e.Reply.GetLaterConsents() {
+		spared[later.GetPermission()] = true
+	}
+
+	// The comparison of a retry has no changes, so the names decide if the opt-out has any.
+	isStopped := func(permission string) bool { return !spared[permission] }
+	return len(spared) > 0 && len(e.Changes) == 0 &&
+		!slices.ContainsFunc(optOut.GetScope().GetPermissions(), isStopped)
+}
+
+// restrictedAt returns the time of the newest restriction under the record's id or a linked one, or
+// the zero time.
+func restrictedAt(record *consentv1.SubjectRecord) (at time.Time) {
+	if own := record.GetRestrictedAt(); own != nil {
+		at = own.AsTime()
+	}
+	for _, mark := range record.GetLinkedDenials() {
+		isRestriction := mark.GetKind() == consentv1.EventKind_EVENT_KIND_RESTRICTED
+		if isRestriction && mark.GetAt().AsTime().After(at) {
+			at = mark.GetAt().AsTime()
+		}
+	}
+	return at
+}
+
+// stillAllowed returns the permissions that an opt-out names, but leaves allowed, such as those on
+// a contract. It omits permissions with a later consent, which the page lists separately.
+func stillAllowed(
+	words *people.Renderer, reply *consentv1.WriteEventsResponse, ev *consentv1.Event,
+) (list []people.AnswerText) {
+	subjects := reply.GetComparison().GetSubjects()
+	if !people.EventOf(ev).IsDenial() || len(subjects) == 0 {
+		return nil
+	}
+
+	for _, a := range subjects[0].GetAnswers() {
+		name := a.GetPermission()
+		_, widest := answerdiff.Widest(a)
+		isNamed := slices.Contains(ev.GetScope().GetPermissions(), name)
+		isAllowed := a.GetAfter().GetAllowed() || widest.GetAllowed()
+		hasLaterConsent := slices.ContainsFunc(reply.GetLaterConsents(),
+			func(later *consentv1.LaterConsent) bool { return later.GetPermission() == name })
+
+		if isNamed && isAllowed && !hasLaterConsent {
+			answer := people.Answer{Permission: name, Usual: a.GetAfter(), Widest: widest}
+			list = append(list, words.Answer(answer))
+		}
+	}
+	return list
+}
+
+// changes lists the decisions that a write changes for one of a person's ids.
+type changes struct {
+	ID      string // empty for linked ids, which are stored only as pseudonyms
+	IDs     int    // number of ids with these changes; only linked ids are grouped
+	Answers []change
+}
+
+type change struct{ Before, After people.AnswerText }
+
+// describeChanges returns the changed decisions for each of a person's ids. Unnamed linked ids with
+// identical changes are grouped. A new reason for the same decision doesn't count as a change.
+func describeChanges(words *people.Renderer, compared *consentv1.Comparison) (list []changes) {
+	for _, s := range compared.GetSubjects() {
+		next := changes{ID: s.GetSubject(), IDs: 1}
+		for _, a := range s.GetAnswers() {
+			widestBefore, widestAfter := answerdiff.Widest(a)
+			c := change{
+				words.Answer(people.Answer{
+					Permission: a.GetPermission(),
+					Usual:      a.GetBefore(),
+					Widest:     widestBefore,
+				}),
+				words.Answer(people.Answer{
+					Permission: a.GetPermission(),
+					Usual:      a.GetAfter(),
+					Widest:     widestAfter,
+				}),
+			}
+			if c.Before.Allowed != c.After.Allowed || c.Before.Partly != c.After.Partly {
+				next.Answers = append(next.Answers, c)
+			}
+		}
+
+		same := slices.IndexFunc(list, func(c changes) bool {
+			return c.ID == "" && next.ID == "" && slices.Equal(c.Answers, next.Answers)
+		})
+		switch {
+		case next.Answers == nil:
+		case same >= 0:
+			list[same].IDs++
+		default:
+			list = append(list, next)
+		}
+	}
+	return list
+}
