@@ -75,28 +75,31 @@ func startSecuredPool(
 		return path
 	}
 	token := callers.NewToken()
-	callersFile := write("callers: {adserver: {roles: [check, record], token_sha256: " +
+	callersFile := write("callers: {adserver: {roles: [check, record, policy], token_sha256: " +
 		callers.HashToken(token) + "}}")
-	policy := write(bid.Policy("notice: {current: 3, min_material: 0}\npurposes:\n" +
-		"  newsletter: {channels: {email: {bases: [consent], double_opt_in: true}}}\n"))
 
 	replicas := newProcesses(b, 3)
 	for _, p := range replicas {
 		files := issue(p.Name)
-		p.Args = append(p.Args, "--policy", policy, "--callers", callersFile,
+		p.Args = append(p.Args, "--callers", callersFile,
 			"--tls-cert", files.Cert, "--tls-key", files.Key,
 			"--peer-tls-cert", files.Cert, "--peer-tls-key", files.Key, "--peer-tls-ca", files.CA)
 	}
 	startAll(replicas)
 
 	// A replica accepts local callers without TLS.
-	first := replicas[0]
-	conn, err := client.Connect(first.address, client.ConnOptions{Token: token})
-	if err != nil {
-		b.Fatal(err)
+	for _, p := range replicas {
+		conn, err := client.Connect(p.address, client.ConnOptions{Token: token})
+		if err != nil {
+			b.Fatal(err)
+		}
+		b.Cleanup(func() { _ = conn.Close() })
+		p.records = consentv1.NewRecordServiceClient(conn)
+		p.policies = consentv1.NewPolicyServiceClient(conn)
 	}
-	defer conn.Close()
-	first.records = consentv1.NewRecordServiceClient(conn)
-	first.allowEven(b, ids)
+
+	applyPolicy(replicas, bid.Policy("notice: {current: 3, min_material: 0}\npurposes:\n"+
+		"  newsletter: {channels: {email: {bases: [consent], double_opt_in: true}}}\n"))
+	replicas[0].allowEven(b, ids)
 	return strings.Join(consentdCluster(replicas).addresses(), ","), write(token)
 }

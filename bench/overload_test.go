@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"runtime"
 	"runtime/debug"
 	"slices"
@@ -71,16 +70,11 @@ func BenchmarkOverload(b *testing.B) {
 // startSmallReplica starts a replica that shares a CPU with a busy loop of a higher priority.
 func startSmallReplica(b *testing.B, cpu cpuList) *process {
 	b.Helper()
-	policy := filepath.Join(b.TempDir(), "policy.yaml")
-	if err := os.WriteFile(policy, []byte(bid.Policy("purposes:\n")), 0o600); err != nil {
-		b.Fatal(err)
-	}
-
 	replica := newProcesses(b, 1)[0]
-	replica.Args = append(replica.Args, "--policy", policy)
 	replica.Program, replica.Args = cpu.pin("nice",
 		append([]string{"-n", "10", replica.Program}, replica.Args...))
 	startAll([]*process{replica})
+	applyPolicy([]*process{replica}, bid.Policy("purposes:\n"))
 
 	program, args := cpu.pin("sh", []string{"-c", "while :; do :; done"})
 	busyLoop := testexec.CommandContext(b.Context(), program, args...)

@@ -45,6 +45,12 @@ func startProcesses(tb testing.TB, size int) []*process {
 	tb.Helper()
 	all := newProcesses(tb, size)
 	startAll(all)
+
+	policy, err := os.ReadFile("../examples/shop/policy.yaml")
+	if err != nil {
+		tb.Fatal(err)
+	}
+	applyPolicy(all, string(policy))
 	return all
 }
 
@@ -69,9 +75,7 @@ func newProcesses(tb testing.TB, size int) []*process {
 		all, addresses = append(all, p), append(addresses, p.address)
 	}
 	for _, p := range all {
-		p.Args = append(
-			p.Args, "--pseudonym-key-file", key, "--policy", "../examples/shop/policy.yaml",
-		)
+		p.Args = append(p.Args, "--pseudonym-key-file", key)
 		if size > 1 {
 			p.Args = append(
 				p.Args, "--bootstrap-expect", strconv.Itoa(size), "--join",
@@ -89,6 +93,23 @@ func startAll(all []*process) {
 	}
 	for _, p := range all {
 		p.awaitReady()
+	}
+}
+
+// applyPolicy stores a policy, and waits until all replicas have it.
+func applyPolicy(all []*process, document string) {
+	tb := all[0].tb
+	tb.Helper()
+	request := &consentv1.PutPolicyRequest{Document: document}
+	if _, err := all[0].policies.PutPolicy(tb.Context(), request); err != nil {
+		tb.Fatal(err)
+	}
+
+	for _, p := range all {
+		testwait.For(tb, p.Name+" to have the policy", func() bool {
+			_, err := p.policies.GetPolicy(tb.Context(), &consentv1.GetPolicyRequest{})
+			return err == nil
+		})
 	}
 }
 

@@ -78,7 +78,14 @@ func (b *benchmark) generate(ctx context.Context) error {
 	}
 
 	first := b.members[0]
-	if err := first.start(ctx, b.program, "--policy", b.path("policy.yaml")); err != nil {
+	if err := first.launch(b.program); err != nil {
+		return err
+	}
+	if err := first.process.WaitReady(ctx); err != nil {
+		return err
+	}
+	_, err = b.commands.run(ctx, b.atFirst("policy", "apply", b.path("policy.yaml"))...)
+	if err != nil {
 		return err
 	}
 	if err := b.importSample(ctx, first); err != nil {

@@ -55,6 +55,17 @@ func (r *replica) ledgerDir() string { return filepath.Join(r.dataDir, "ledger")
 
 // start runs a binary as this replica, and returns once it answers a consistent check.
 func (r *replica) start(ctx context.Context, program string, flags ...string) error {
+	if err := r.launch(program, flags...); err != nil {
+		return err
+	}
+	return waitUntil(ctx, func() (bool, error) {
+		_, err := r.check(ctx, population.ID(0), population.Ads, fullyConsistent)
+		return err == nil, r.err()
+	})
+}
+
+// launch runs a binary as this replica, without waiting for it.
+func (r *replica) launch(program string, flags ...string) error {
 	r.process = localserver.NewConsentd(r.dir, r.name, program, slices.Concat([]string{
 		"serve", "--data-dir", r.dataDir, "--node-id", r.name,
 		"--pseudonym-key-file", filepath.Join(r.dir, keyFile),
@@ -64,11 +75,7 @@ func (r *replica) start(ctx context.Context, program string, flags ...string) er
 		return err
 	}
 	r.pid.Store(int64(r.process.PID()))
-
-	return waitUntil(ctx, func() (bool, error) {
-		_, err := r.check(ctx, population.ID(0), population.Ads, fullyConsistent)
-		return err == nil, r.err()
-	})
+	return nil
 }
 
 // stop shuts the replica down gracefully.
