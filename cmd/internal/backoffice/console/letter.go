@@ -39,7 +39,7 @@ func showLetter(r *request) error {
 	return r.render(http.StatusOK, "letter", letterData{personData: data, Sent: r.PostForm})
 }
 
-// sendCopy sends a letter with a copy of all the person's data.
+// sendCopy sends all the person's data: as a letter, or as JSON for import into another tenant.
 func sendCopy(r *request) error {
 	if err := r.ParseForm(); err != nil {
 		return errLongForm
@@ -59,6 +59,9 @@ func sendCopy(r *request) error {
 	if len(also) > 0 && form.Unknown != "" && r.PostFormValue("unknown") != form.Unknown {
 		return r.render(http.StatusOK, "letter", form)
 	}
+	if r.PostFormValue("json") != "" {
+		return r.download(r.fileName("export")+".json", "application/json", data.File.JSON)
+	}
 	return r.sendLetter("copy", data.File.Letter)
 }
 
@@ -70,7 +73,7 @@ func (r *request) aliases() (also []string, mistake phrase) {
 			continue
 		}
 
-		found, err := r.subjectsIn(typed, r.country())
+		found, err := r.subjectsIn(typed, r.console.o.Country)
 		switch {
 		case err == nil && len(found) > 1:
 			mistake = whichOne(found)

@@ -47,12 +47,16 @@ type Kept struct {
 // Reasons for retaining events after an erasure.
 var (
 	keptDenials = Kept{
-		Reason: `every opt-out, so that nobody contacts the person again`,
+		Reason: `every blocking event, so that nobody contacts the person again`,
 		Law:    "Art. 17(3)(b), 21(3) GDPR",
 	}
 	keptLinks = Kept{
 		Reason: `links and retractions, so that each opt-out still applies to the right ids`,
 		Law:    "Art. 17(3)(b), 21(3) GDPR",
+	}
+	keptNewer = Kept{
+		Reason: "entries that are newer than the erasure",
+		Law:    "Art. 6(1) GDPR",
 	}
 	keptCalls = Kept{
 		Reason: "proofs of consent to marketing calls",
@@ -237,14 +241,17 @@ func (h storedData) expectedAfter(
 
 // keep counts a retained event under its retention reason.
 func (r *Receipt) keep(e *consentv1.RecordedEvent, p *policy.Policy) {
+	ev := EventOf(e.GetEvent())
 	why := keptDenials
 	switch until := e.GetRetainedUntil(); {
 	case until != nil && isKeptByLaw(e.GetEvent(), p):
 		why = keptCalls
 	case until != nil:
 		why = keptProofs
-	case event.Kind(e.GetEvent().GetKind()).ChangesLinks():
+	case ev.Kind.ChangesLinks():
 		why = keptLinks
+	case !ev.OutlivesErasure() && !ev.IsGuardianRefusal():
+		why = keptNewer
 	}
 	i := slices.IndexFunc(r.Kept, func(k Kept) bool { return k.Reason == why.Reason })
 	if i < 0 {

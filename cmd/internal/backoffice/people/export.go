@@ -27,9 +27,9 @@ type Document struct {
 	ExportedAt    time.Time `json:"exported_at"`
 	Revision      string    `json:"revision"`
 	PolicyVersion int64     `json:"policy_version"`
-	// LinkedIDs is the number of other ids linked to the person. Only their blocking events are
-	// included.
-	LinkedIDs int `json:"linked_ids"`
+	// MayHaveOtherIDs is true if a link names an id that isn't in the export. Only that id's
+	// blocking events are included.
+	MayHaveOtherIDs bool `json:"linked_ids"`
 	// Events holds the effective events as consent.v1.Event JSON, each with its subject. Blocking
 	// events come first, so that a partial import never allows too much.
 	Events []json.RawMessage `json:"events"`
@@ -70,13 +70,13 @@ func (f *File) JSON(w io.Writer) error {
 // nothing that this tenant denies.
 func (f *File) Document() (*Document, error) {
 	d := &Document{
-		Subject:       f.Subjects[0].ID,
-		ExportedAt:    f.ReadAt.UTC().Truncate(time.Millisecond),
-		Revision:      f.Revision,
-		PolicyVersion: f.PolicyVersion,
-		LinkedIDs:     f.LinkedIDs(),
-		Events:        []json.RawMessage{},
-		Answers:       []DocumentAnswer{},
+		Subject:         f.Subjects[0].ID,
+		ExportedAt:      f.ReadAt.UTC().Truncate(time.Millisecond),
+		Revision:        f.Revision,
+		PolicyVersion:   f.PolicyVersion,
+		MayHaveOtherIDs: f.MayHaveOtherIDs(),
+		Events:          []json.RawMessage{},
+		Answers:         []DocumentAnswer{},
 	}
 
 	var events []*consentv1.Event

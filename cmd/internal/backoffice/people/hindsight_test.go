@@ -423,11 +423,11 @@ func TestConfirmationClaimsOnlyAnswers(t *testing.T) {
 	for language, want := range map[string][]string{
 		"en": {
 			`“Newsletter” by e-mail</th><td class="yes">Yes`, "This applies under another address",
-			"your other addresses", "a contract or a law",
+			"your other addresses",
 		},
 		"de": {
 			`„Newsletter“ per E-Mail</th><td class="yes">Ja`, "Das gilt unter einer anderen Adresse",
-			"Ihre anderen Adressen", "Vertrag oder",
+			"Ihre anderen Adressen",
 		},
 	} {
 		var letter strings.Builder

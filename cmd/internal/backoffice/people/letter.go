@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -50,15 +51,22 @@ func (f *File) Confirmation(
 ) error {
 	return l.write(to, "confirmation", f.policy.Policy, f.ReadAt, func(w *Renderer) any {
 		var body struct {
-			Subject   string
-			Events    []EventText
-			Kept      []Fact // why entries are kept, and until when
-			Answers   []pageAnswer
-			LinkedIDs int
+			Subject         string
+			Events          []EventText
+			Kept            []Fact // why entries are kept, and until when
+			Answers         []pageAnswer
+			MayHaveOtherIDs bool
+			IsErasure       bool
 		}
-		body.Subject, body.Answers, body.LinkedIDs = f.Subjects[0].ID, w.answers(f), f.LinkedIDs()
+		body.Subject = f.Subjects[0].ID
+		body.Answers = w.answers(f)
+		body.MayHaveOtherIDs = f.MayHaveOtherIDs()
+
 		for _, e := range events {
-			body.Events = append(body.Events, w.Event(&consentv1.RecordedEvent{Event: e}))
+			shown := w.Event(&consentv1.RecordedEvent{Event: e})
+			shown.After = w.despite(e, f.Subjects[0].Answers)
+			body.Events = append(body.Events, shown)
+			body.IsErasure = body.IsErasure || e.GetKind() == consentv1.EventKind_EVENT_KIND_ERASED
 		}
 		for i := 0; receipt != nil && i < len(receipt.Kept); i++ {
 			kept := Fact{Name: w.Kept(receipt.Kept[i])}
@@ -165,11 +173,12 @@ func (f *File) LacksTexts() bool {
 	return false
 }
 
-// UsesAfterDenials returns the number of uses after an opt-out that the letter discloses.
+// UsesAfterDenials returns the number of uses that the letter discloses as following an opt-out, a
+// restriction or an erasure.
 func (f *File) UsesAfterDenials() (n int) {
 	for i := range f.Subjects {
 		for _, v := range f.Subjects[i].Denied {
-			if _, said := denialWords[v.Reason]; said {
+			if slices.ContainsFunc(v.denials(), isDisclosed) {
 				n++
 			}
 		}
@@ -177,42 +186,46 @@ func (f *File) UsesAfterDenials() (n int) {
 	return n
 }
 
-// afterDenial returns the sentence that tells a person that their data was used after an opt-out,
-// against a guardian's refusal, or while they were too young. It returns "" for other reasons.
-func (w *Renderer) afterDenial(v *PastDecision) string {
-	isByGuardian := v.guardianRefused && v.Reason == consent.ReasonMinorNoGuardian
-	if v.Unclear || isByGuardian {
-		return w.say(w.sentences(v.Reason, v.Permission, v.Unclear, v.guardianRefused).Person)
+// isDisclosed reports whether a letter tells the person about a use after its blocking event. A
+// bounce or an invalidation isn't the person's choice.
+func isDisclosed(v *PastDecision) bool { return v.ground.kind().IsShared() }
+
+// afterDenial returns the sentences that tell a person that their data was used after an opt-out,
+// a restriction or an erasure, against a guardian's refusal, or while they were too young. If the
+// use had several permissions, each sentence names its own. It returns "" for other reasons.
+func (w *Renderer) afterDenial(first *PastDecision) string {
+	var sentences []string
+	for _, v := range first.denials() {
+		var sentence string
+		switch isByGuardian := v.guardianRefused && v.Reason == consent.ReasonMinorNoGuardian; {
+		case v.Unclear || isByGuardian:
+			sentence = w.say(w.sentences(v.cause()).Person)
+		case isAgeReason(v.Reason):
+			sentence = w.say(words{"You were too young for this.", "Dafür waren Sie zu jung."})
+		case isDisclosed(v):
+			sentence = w.hadHappened(v.ground)
+		default:
+			continue
+		}
+
+		if first.isOneOfSeveral {
+			sentence = w.Permission(v.Permission) + ": " + sentence
+		}
+		sentences = append(sentences, sentence)
 	}
-	if isAgeReason(v.Reason) {
-		return w.say(words{"You were too young for this.", "Dafür waren Sie zu jung."})
-	}
-	sentence, said := denialWords[v.Reason]
-	if !said {
-		return ""
-	}
-	when := ""
-	if !v.Since.IsZero() {
-		when = w.say(words{"on ", "am "}) + w.Time(v.Since)
-	}
-	return w.dated(sentence, when)
+	return strings.Join(sentences, " ")
 }
 
-// denialWords maps a denial reason to the sentence that explains why a past use wasn't allowed.
-var denialWords = map[consent.Reason]words{
-	consent.ReasonWithdrawn:         optedOut,
-	consent.ReasonRefused:           optedOut,
-	consent.ReasonObjected:          optedOut,
-	consent.ReasonObjectedMarketing: optedOut,
-	consent.ReasonSuppressed:        optedOut,
-	consent.ReasonUnclassified:      optedOut,
-	consent.ReasonRestricted: {
-		"The use of your data had been restricted %s.",
-		"Die Nutzung Ihrer Daten war %s eingeschränkt worden.",
-	},
-	consent.ReasonErased: {
-		"Your data had been erased %s.", "Ihre Daten waren %s gelöscht worden.",
-	},
+// hadHappened returns the sentence that tells a person which blocking event preceded a past time.
+func (w *Renderer) hadHappened(g ground) string {
+	sentence := precedingWords[g.kind()]
+	switch {
+	case isMove(g.event()):
+		sentence = words{"You had given up this address or number %s.",
+			"Sie hatten diese Adresse oder Nummer %s aufgegeben."}
+	case g.kind() == event.Erased && g.isElsewhere:
+		sentence = words{"Your data under another address or number had been erased %s.",
+			"Ihre Daten unter einer anderen Adresse oder Nummer waren %s gelöscht worden."}
+	}
+	return w.dated(sentence, w.onDay(g.at().Std()))
 }
-
-var optedOut = words{"You had opted out %s.", "Sie hatten sich %s davon abgemeldet."}

@@ -130,7 +130,7 @@ func printRecord(w io.Writer, reply *consentv1.GetRecordResponse) {
 	fmt.Fprintf(w, "revision:\t%s\n", record.GetRevision())
 	fmt.Fprintf(w, "pseudonym in logs:\t%s\n", reply.GetPseudonym())
 	if denials := record.GetLinkedDenials(); len(denials) > 0 {
-		fmt.Fprint(w, "\nOpt-outs of linked ids, which apply here too:\n")
+		fmt.Fprint(w, "\nBlocking events of linked ids, which apply here too:\n")
 		printMarks(w, denials)
 	}
 }

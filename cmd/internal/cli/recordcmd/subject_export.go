@@ -166,12 +166,11 @@ func exportPerson(ctx context.Context, c *cli.Context, f *exportFlags, ids []str
 			"storage_period or origin. Complete the export manually")
 	}
 	if n := file.UsesAfterDenials(); n > 0 && f.format != exportJSON {
-		c.Messagef("consentd: the export shows that the data was used after an opt-out (%s)",
-			wording.CountOf(n, "time"))
+		c.Messagef("consentd: the export marks %s as not allowed", wording.CountOf(n, "use"))
 	}
-	if n := file.LinkedIDs(); n > 0 {
-		c.Messagef("consentd: for %s, only opt-outs were exported. To include all events, pass "+
-			"each id with --also", wording.CountOf(n, "linked id"))
+	if file.MayHaveOtherIDs() {
+		c.Messagef("consentd: the person may have other linked ids, of which only blocking " +
+			"events were exported. To include all events, pass each id with --also")
 	}
 	return out.Flush()
 }

@@ -123,7 +123,7 @@ func TestEraseWithReceipt(t *testing.T) {
 		receipts := clitest.Decode[recordcmd.Output](t, got.Stdout).Receipts
 		if got.Code != cli.ExitDone || len(receipts) != 2 ||
 			receipts[0].Erased["ATTRIBUTES_SET"] == 0 ||
-			receipts[0].LinkedIDs != 0 || strings.Contains(got.Stderr, "To erase their data") {
+			receipts[0].MayHaveOtherIDs || strings.Contains(got.Stderr, "To erase their data") {
 			t.Fatalf("record erase %s = %+v, want 2 receipts, attributes erased and no linked "+
 				"ids left", dryRun, got)
 		}
