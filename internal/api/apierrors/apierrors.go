@@ -134,6 +134,7 @@ var Table = []Error{
 	{consentv1.ErrorReason_REQUEST_ID_EXPIRED, failedPrecondition, consent.ErrRequestExpired, 0},
 	{consentv1.ErrorReason_REQUEST_ID_FUTURE, failedPrecondition, consent.ErrRequestFuture, 0},
 	{consentv1.ErrorReason_ETAG_MISMATCH, aborted, consent.ErrETag, 0},
+	{consentv1.ErrorReason_ALLOWS_OPTED_OUT, failedPrecondition, ErrAllowsOptedOut, 0},
 	{consentv1.ErrorReason_UPGRADE_REPLICAS, failedPrecondition, consent.ErrUpgrade, Question},
 	{consentv1.ErrorReason_UNKNOWN_IMPORT, notFound, consent.ErrUnknownImport, 0},
 	{consentv1.ErrorReason_IMPORT_UNDONE, failedPrecondition, consent.ErrImportUndone, 0},
@@ -187,6 +188,9 @@ var (
 		"and server versions")
 	ErrInternal = errors.New("internal error: see the server's log")
 
+	// ErrAllowsOptedOut is returned for a policy that would override opt-outs.
+	ErrAllowsOptedOut = errors.New("the policy would allow people who have opted out: confirm a " +
+		"deliberate change with allow_opted_out")
 	// ErrFutureTime is returned for an imported row with a future-dated event, unless that event is
 	// a blocking event.
 	ErrFutureTime = WithText(ErrInvalid, "only blocking events may be dated in the future: "+

@@ -129,6 +129,8 @@ const (
 	ErrorReason_UNCOVERED ErrorReason = 64
 	// A form is recorded, but one of its choices isn't in effect.
 	ErrorReason_NO_EFFECT ErrorReason = 65
+	// The policy would allow people who have opted out, and the request lacks allow_opted_out.
+	ErrorReason_ALLOWS_OPTED_OUT ErrorReason = 66
 )
 
 // Enum value maps for ErrorReason.
@@ -180,6 +182,7 @@ var (
 		63: "HISTORY_TOO_LONG",
 		64: "UNCOVERED",
 		65: "NO_EFFECT",
+		66: "ALLOWS_OPTED_OUT",
 	}
 	ErrorReason_value = map[string]int32{
 		"ERROR_REASON_UNSPECIFIED": 0,
@@ -228,6 +231,7 @@ var (
 		"HISTORY_TOO_LONG":         63,
 		"UNCOVERED":                64,
 		"NO_EFFECT":                65,
+		"ALLOWS_OPTED_OUT":         66,
 	}
 )
 
@@ -263,7 +267,7 @@ var File_consent_v1_error_proto protoreflect.FileDescriptor
 const file_consent_v1_error_proto_rawDesc = "" +
 	"\n" +
 	"\x16consent/v1/error.proto\x12\n" +
-	"consent.v1*\xb3\a\n" +
+	"consent.v1*\xc9\a\n" +
 	"\vErrorReason\x12\x1c\n" +
 	"\x18ERROR_REASON_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vNOT_WRITTEN\x10\x01\x12\x13\n" +
@@ -312,7 +316,8 @@ const file_consent_v1_error_proto_rawDesc = "" +
 	"\fPAST_UNKNOWN\x10>\x12\x14\n" +
 	"\x10HISTORY_TOO_LONG\x10?\x12\r\n" +
 	"\tUNCOVERED\x10@\x12\r\n" +
-	"\tNO_EFFECT\x10A\"\x04\b\n" +
+	"\tNO_EFFECT\x10A\x12\x14\n" +
+	"\x10ALLOWS_OPTED_OUT\x10B\"\x04\b\n" +
 	"\x10\n" +
 	"\"\x04\b\v\x10\v\"\x04\b\r\x10\r\"\x04\b\x0e\x10\x0e\"\x04\b \x10 \"\x04\b!\x10!\"\x04\b#\x10#\"\x04\b$\x10$BR\n" +
 	"\x15io.github.consentd.v1P\x01Z7github.com/consentd/consentd/proto/consent/v1;consentv1b\x06proto3"

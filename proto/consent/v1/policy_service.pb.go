@@ -320,6 +320,9 @@ type PutPolicyRequest struct {
 	// validate_only fails with DEADLINE_EXCEEDED in that case, and the response for a stored policy
 	// has no counts.
 	AllowEstimate bool `protobuf:"varint,9,opt,name=allow_estimate,json=allowEstimate,proto3" json:"allow_estimate,omitempty"`
+	// Store the policy even if it allows people who have opted out, stops honoring a signal, or
+	// changes keep_case in a tenant with records. Set it only to confirm a deliberate change.
+	AllowOptedOut bool `protobuf:"varint,10,opt,name=allow_opted_out,json=allowOptedOut,proto3" json:"allow_opted_out,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -413,6 +416,13 @@ func (x *PutPolicyRequest) GetReason() string {
 func (x *PutPolicyRequest) GetAllowEstimate() bool {
 	if x != nil {
 		return x.AllowEstimate
+	}
+	return false
+}
+
+func (x *PutPolicyRequest) GetAllowOptedOut() bool {
+	if x != nil {
+		return x.AllowOptedOut
 	}
 	return false
 }
@@ -596,8 +606,11 @@ type PutPolicyResponse struct {
 	// True if the counts cover every combination of subject_type and similar_goods. It is set
 	// whenever the response has counts.
 	AllParametersCompared bool `protobuf:"varint,11,opt,name=all_parameters_compared,json=allParametersCompared,proto3" json:"all_parameters_compared,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	// With validate_only: why storing the policy without allow_opted_out would fail, or empty. It
+	// never rests on a sample. If there wasn't enough time to read every record, it says that.
+	Refusal       string `protobuf:"bytes,12,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PutPolicyResponse) Reset() {
@@ -705,6 +718,13 @@ func (x *PutPolicyResponse) GetAllParametersCompared() bool {
 		return x.AllParametersCompared
 	}
 	return false
+}
+
+func (x *PutPolicyResponse) GetRefusal() string {
+	if x != nil {
+		return x.Refusal
+	}
+	return ""
 }
 
 // RetentionEffects counts the ids that a policy's forget_after would delete now.
@@ -1037,7 +1057,7 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\bEstimate\x12.\n" +
 	"\x10sampled_subjects\x18\x01 \x01(\x03B\x03\xe0A\x03R\x0fsampledSubjects\x12.\n" +
 	"\x10sampled_fraction\x18\x02 \x01(\x01B\x03\xe0A\x03R\x0fsampledFraction\x12\x1e\n" +
-	"\bmay_miss\x18\x03 \x01(\x03B\x03\xe0A\x03R\amayMiss\"\xeb\x02\n" +
+	"\bmay_miss\x18\x03 \x01(\x03B\x03\xe0A\x03R\amayMiss\"\x98\x03\n" +
 	"\x10PutPolicyRequest\x12\x1b\n" +
 	"\x06tenant\x18\x01 \x01(\tB\x03\xe0A\x01R\x06tenant\x12\x1f\n" +
 	"\bdocument\x18\x02 \x01(\tB\x03\xe0A\x02R\bdocument\x12\x17\n" +
@@ -1048,7 +1068,9 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\fsubject_type\x18\x06 \x01(\x0e2\x17.consent.v1.SubjectTypeB\x03\xe0A\x01R\vsubjectType\x12(\n" +
 	"\rsimilar_goods\x18\a \x01(\bB\x03\xe0A\x01R\fsimilarGoods\x12\x1b\n" +
 	"\x06reason\x18\b \x01(\tB\x03\xe0A\x01R\x06reason\x12*\n" +
-	"\x0eallow_estimate\x18\t \x01(\bB\x03\xe0A\x01R\rallowEstimate\"\xd7\x02\n" +
+	"\x0eallow_estimate\x18\t \x01(\bB\x03\xe0A\x01R\rallowEstimate\x12+\n" +
+	"\x0fallow_opted_out\x18\n" +
+	" \x01(\bB\x03\xe0A\x01R\rallowOptedOut\"\xd7\x02\n" +
 	"\x04Flip\x12#\n" +
 	"\n" +
 	"permission\x18\x01 \x01(\tB\x03\xe0A\x03R\n" +
@@ -1065,7 +1087,7 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\n" +
 	"permission\x18\x01 \x01(\tB\x03\xe0A\x03R\n" +
 	"permission\x12\x1b\n" +
-	"\x06people\x18\x02 \x01(\x03B\x03\xe0A\x03R\x06people\"\xa3\x04\n" +
+	"\x06people\x18\x02 \x01(\x03B\x03\xe0A\x03R\x06people\"\xc2\x04\n" +
 	"\x11PutPolicyResponse\x12/\n" +
 	"\x06policy\x18\x01 \x01(\v2\x12.consent.v1.PolicyB\x03\xe0A\x03R\x06policy\x12\x1d\n" +
 	"\achanged\x18\x02 \x01(\bB\x03\xe0A\x03R\achanged\x12+\n" +
@@ -1078,7 +1100,8 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\bestimate\x18\t \x01(\v2\x14.consent.v1.EstimateB\x03\xe0A\x03R\bestimate\x12?\n" +
 	"\tretention\x18\n" +
 	" \x01(\v2\x1c.consent.v1.RetentionEffectsB\x03\xe0A\x03R\tretention\x12;\n" +
-	"\x17all_parameters_compared\x18\v \x01(\bB\x03\xe0A\x03R\x15allParametersCompared\"\xab\x01\n" +
+	"\x17all_parameters_compared\x18\v \x01(\bB\x03\xe0A\x03R\x15allParametersCompared\x12\x1d\n" +
+	"\arefusal\x18\f \x01(\tB\x03\xe0A\x03R\arefusal\"\xab\x01\n" +
 	"\x10RetentionEffects\x12.\n" +
 	"\x10deleted_subjects\x18\x01 \x01(\x03B\x03\xe0A\x03R\x0fdeletedSubjects\x12(\n" +
 	"\rkept_subjects\x18\x05 \x01(\x03B\x03\xe0A\x03R\fkeptSubjectsJ\x04\b\x02\x10\x03J\x04\b\x03\x10\x04J\x04\b\x04\x10\x05R\x10untimed_consentsR\rheld_subjectsR\n" +

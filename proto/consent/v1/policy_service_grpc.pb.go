@@ -34,7 +34,8 @@ const (
 type PolicyServiceClient interface {
 	// PutPolicy stores a document as the tenant's next policy version. If it is identical to the
 	// latest version, nothing changes and that version is returned. An INVALID_POLICY error lists
-	// each problem with its line number.
+	// each problem with its line number. A policy that would allow people who have opted out fails
+	// with ALLOWS_OPTED_OUT, unless allow_opted_out is set.
 	PutPolicy(ctx context.Context, in *PutPolicyRequest, opts ...grpc.CallOption) (*PutPolicyResponse, error)
 	// GetPolicy returns one version of the policy.
 	GetPolicy(ctx context.Context, in *GetPolicyRequest, opts ...grpc.CallOption) (*GetPolicyResponse, error)
@@ -88,7 +89,8 @@ func (c *policyServiceClient) ListPolicies(ctx context.Context, in *ListPolicies
 type PolicyServiceServer interface {
 	// PutPolicy stores a document as the tenant's next policy version. If it is identical to the
 	// latest version, nothing changes and that version is returned. An INVALID_POLICY error lists
-	// each problem with its line number.
+	// each problem with its line number. A policy that would allow people who have opted out fails
+	// with ALLOWS_OPTED_OUT, unless allow_opted_out is set.
 	PutPolicy(context.Context, *PutPolicyRequest) (*PutPolicyResponse, error)
 	// GetPolicy returns one version of the policy.
 	GetPolicy(context.Context, *GetPolicyRequest) (*GetPolicyResponse, error)

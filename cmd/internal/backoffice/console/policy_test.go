@@ -169,6 +169,15 @@ func TestPreviewStoresNothing(t *testing.T) {
 	b.get("/policy", http.StatusOK).mustHave(t, "Policy version 1,")
 }
 
+func TestPreviewShowsRefusal(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	write(t, c, grant(time.Hour, "newsletter/email"))
+	document := url.Values{"document": {"keep_case: true\n" + testPolicy}}
+	open(t, c).post("/policy/try", http.StatusOK, document).mustHave(t, "would be refused",
+		"the records of 1 person", "<code>consentd policy apply policy.yaml --allow-opted-out")
+}
+
 // TestChangesBeyondRecordsAreShown previews and applies changes that no stored record shows.
 func TestChangesBeyondRecordsAreShown(t *testing.T) {
 	t.Parallel()

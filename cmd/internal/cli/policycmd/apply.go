@@ -20,9 +20,10 @@ import (
 
 type policyFlags struct {
 	cli.CheckFlags
-	dryRun bool
-	etag   string
-	reason string
+	dryRun        bool
+	allowOptedOut bool
+	etag          string
+	reason        string
 }
 
 func newPolicyApplyCommand(c *cli.Context) *cobra.Command {
@@ -33,12 +34,17 @@ func newPolicyApplyCommand(c *cli.Context) *cobra.Command {
 		Long: `Apply a policy to the tenant, effective immediately. The command is idempotent:
 reapplying the current policy changes nothing.
 
+The server refuses a policy that would allow people who have opted out, for example by renaming a
+purpose. It also refuses to stop honoring a signal, and to change keep_case in a tenant with
+records. Confirm a deliberate change with --allow-opted-out.
+
 The output lists the changed settings, and counts the stored ids that get a different decision
 today. It warns if one of them, or a person without a record, changes from DENY to ALLOW. The counts
 are stored with the policy version. Use --dry-run for a preview.
 
 If --timeout is too short to examine every id, the counts are estimated from a random sample and
-labeled as estimates. A sample can miss a change that affects only a few people.`,
+labeled as estimates. A sample can miss a change that affects only a few people. The refusal never
+rests on a sample.`,
 		Example: `  consentd policy apply policy.yaml --dry-run
   consentd policy apply policy.yaml`,
 		Args: cli.ExactArgs(1, "expected one file, or - for standard input"),
@@ -48,6 +54,10 @@ labeled as estimates. A sample can miss a change that affects only a few people.
 	}
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false,
 		"show what would change, without applying the policy")
+	cmd.Flags().BoolVar(&f.allowOptedOut, "allow-opted-out", false,
+		"apply the policy even if it allows people who have opted out")
+	// A setting in the environment or a file would confirm every future change.
+	cobra.CheckErr(cmd.Flags().SetAnnotation("allow-opted-out", cli.FlagOnly, []string{}))
 	cmd.Flags().StringVar(&f.etag, "etag", "",
 		"apply only if the newest version has this `ETAG`, or with \"none\", only if there is no "+
 			"policy yet")
@@ -74,6 +84,9 @@ type applyOutput struct {
 	Removed  []string         `json:"removed"` // permissions that the policy would remove
 
 	Warnings []cli.FaultOutput `json:"warnings"` // valid, but probably unintended
+
+	// Refusal is set in a dry run if the server would refuse the policy.
+	Refusal string `json:"refusal,omitzero"`
 
 	Estimate *estimateOutput `json:"estimate,omitzero"` // set if all counts are estimates
 
@@ -189,6 +202,7 @@ func putPolicy(
 			SimilarGoods:  f.SimilarGoods,
 			Reason:        f.reason,
 			AllowEstimate: true,
+			AllowOptedOut: f.allowOptedOut,
 		}
 		return server.Retry(ctx, func(ctx context.Context) (err error) {
 			reply, err = server.Policies.PutPolicy(ctx, request)
@@ -202,6 +216,9 @@ func putPolicy(
 func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicyResponse) {
 	for _, warning := range append(out.Changes.Warnings(), out.Changes.CountWarnings(reply)...) {
 		c.Messagef("warning: %s", warning)
+	}
+	if out.Refusal != "" {
+		c.Messagef("warning: this change would be refused: %s", out.Refusal)
 	}
 	if out.Opened == nil {
 		c.Messagef("warning: failed to count changes from DENY to ALLOW: --timeout is too short")
@@ -298,6 +315,7 @@ func newApplyOutput(reply *consentv1.PutPolicyResponse, dryRun bool) applyOutput
 		Removed:               []string{},
 		Opened:                cli.PeopleOutput(reply.GetOpened()),
 		Retitled:              []retitledOutput{},
+		Refusal:               reply.GetRefusal(),
 		AllParametersCompared: reply.GetAllParametersCompared(),
 	}
 	if e := reply.GetEstimate(); e != nil {
@@ -342,6 +360,9 @@ func (out *applyOutput) table(w io.Writer) {
 		fmt.Fprintf(w, "policy version %d of tenant %s unchanged (etag %s)\n",
 			out.Version, out.Tenant, out.ETag)
 		return
+	case out.Refusal != "":
+		fmt.Fprintf(w, "dry run: policy version %d of tenant %s would be refused; nothing was "+
+			"written\n", out.Version, out.Tenant)
 	case out.DryRun:
 		fmt.Fprintf(w,
 			"dry run: would create policy version %d of tenant %s; nothing was written\n",

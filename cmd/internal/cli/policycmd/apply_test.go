@@ -89,3 +89,38 @@ func TestApplyAdmitsGaps(t *testing.T) {
 		t.Errorf("policy apply --dry-run = %+v, want an error about an old server", got)
 	}
 }
+
+func TestApplyRefusesToAllowOptedOut(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+	file := func(purpose string) string {
+		return clitest.WriteFile(t, "policy.yaml",
+			"purposes: {"+purpose+": {bases: [public_task], direct_marketing: false}}")
+	}
+	clitest.Must(t, addr, "policy", "apply", file("old"), "--allow-opted-out")
+	clitest.Must(t, addr, "record", "object", "anna", "old")
+	renamed := file("new")
+
+	const refusal = "would allow 1 person who has opted out"
+	got := clitest.Ask(t, addr, "policy", "apply", renamed, "--dry-run")
+	if got.Code != 0 || !strings.Contains(got.Stdout, "would be refused") ||
+		!strings.Contains(got.Stderr, refusal) {
+		t.Errorf("policy apply --dry-run = %+v, want success, and the refusal", got)
+	}
+
+	// Only the command line can confirm a change.
+	got = clitest.Call{
+		Args: []string{"policy", "apply", renamed},
+		Env:  append(clitest.SettingsFor(t, addr), "CONSENTD_ALLOW_OPTED_OUT=true"),
+	}.Run(t)
+	if got.Code == 0 {
+		t.Errorf("policy apply with CONSENTD_ALLOW_OPTED_OUT = %+v, want an error", got)
+	}
+
+	got = clitest.Ask(t, addr, "policy", "apply", renamed)
+	if got.Code != 1 || !strings.Contains(got.Stderr, refusal) {
+		t.Errorf("policy apply = %+v, want exit code 1, and the refusal", got)
+	}
+	clitest.Must(t, addr, "policy", "apply", renamed, "--allow-opted-out")
+	clitest.Must(t, addr, "check", "anna", "new")
+}

@@ -14,6 +14,7 @@ import (
 var reasonsWithoutAlert = map[string]string{
 	"ERROR_REASON_UNSPECIFIED": "no error has it",
 	"BACKUP_UNUSABLE":          "only restores return it",
+	"ALLOWS_OPTED_OUT":         "only policy changes return it",
 	"ETAG_MISMATCH":            "only policy changes return it",
 	"INVALID_POLICY":           "only policy changes return it",
 	"MEMBERSHIP":               "only membership changes return it",

@@ -13,6 +13,7 @@ import (
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/lib/logs"
 	"github.com/consentd/consentd/internal/rules"
@@ -40,12 +41,13 @@ type policyFile struct {
 	// created is the version that this process may have created from the file, or 0. It outlives a
 	// retry, which can find the file already in effect.
 	created int64
+	// isDeferred is set if the file waits until the replica is ready: see maxRecordsAtStart.
+	isDeferred bool
 }
 
 // policyNode is the subset of the node's methods that policyFile uses.
 type policyNode interface {
-	View(ctx context.Context, c consent.Consistency) (backend.View, error)
-	Policy(ctx context.Context, tenant string, version int64) (backend.PolicyVersion, error)
+	server.GuardedState
 	PutPolicy(
 		ctx context.Context, p backend.PolicyPut,
 	) (v backend.PolicyVersion, changed bool, err error)
@@ -129,12 +131,29 @@ func (f *policyFile) apply(ctx context.Context, newest backend.PolicyVersion, re
 	if err != nil {
 		return err
 	}
-	applied, changed, err := f.node.PutPolicy(ctx, backend.PolicyPut{
+	put := backend.PolicyPut{
 		Tenant:    f.tenant,
 		RequestID: id,
 		Document:  f.document,
 		ETag:      newest.ETag,
-	})
+	}
+
+	switch err := f.guard(ctx, put); {
+	case errors.Is(err, errTooManyRecords):
+		f.isDeferred = true
+		f.log.Info("examining the policy file in the background, keeping the tenant's policy "+
+			"until then", f.logAttrs(newest)...)
+		return nil
+	case errors.Is(err, apierrors.ErrAllowsOptedOut):
+		// The checksum isn't saved, so that every start reports the file until it is resolved.
+		f.log.Error("refused the policy file, keeping the tenant's policy", append(
+			f.logAttrs(newest), "error", err, "hint", f.command()+" --allow-opted-out")...)
+		return nil
+	case err != nil:
+		return fmt.Errorf("failed to examine policy %s: %w", f.path, err)
+	}
+
+	applied, changed, err := f.node.PutPolicy(ctx, put)
 	if changed || errors.Is(err, consent.ErrOutcomeUnknown) {
 		f.created = newest.Version + 1
 	}
@@ -163,6 +182,67 @@ func (f *policyFile) apply(ctx context.Context, newest backend.PolicyVersion, re
 		append(f.logAttrs(applied), "reason", reason)...)
 	f.note(applied)
 	return nil
+}
+
+// guard runs the server's guard against lost opt-outs.
+func (f *policyFile) guard(ctx context.Context, put backend.PolicyPut) error {
+	next, err := rules.ParsePolicy(f.document)
+	if err != nil {
+		return err
+	}
+
+	guard := server.PolicyGuard{State: f.node, Now: time.Now, Put: put, Next: next}
+	if !f.isDeferred {
+		guard.State = startingNode{f.node}
+	}
+	return guard.Check(ctx)
+}
+
+// maxRecordsAtStart is the number of records that a replica examines before it is ready, which
+// takes milliseconds. A longer examination must not delay checks and opt-outs.
+const maxRecordsAtStart = 10_000
+
+var errTooManyRecords = errors.New("too many records to examine at startup")
+
+// startingNode fails a scan with errTooManyRecords after maxRecordsAtStart.
+type startingNode struct{ policyNode }
+
+func (n startingNode) EachChangedRecord(
+	ctx context.Context, t *policy.Tenant, after consent.Revision, f func(rules.Record) error,
+) error {
+	count := 0
+	return n.policyNode.EachChangedRecord(ctx, t, after, func(record rules.Record) error {
+		count++
+		if count > maxRecordsAtStart {
+			return errTooManyRecords
+		}
+		return f(record)
+	})
+}
+
+// deferredRetryInterval is the pause after a transient error of a deferred file.
+const deferredRetryInterval = time.Second
+
+// applyDeferred applies the file if the start has deferred it. The replica is serving by now, so a
+// failure is only logged.
+func (f *policyFile) applyDeferred(ctx context.Context) {
+	for f.isDeferred {
+		err := f.applyIfDue(ctx)
+		if err == nil || ctx.Err() != nil {
+			return
+		}
+		if !isTransient(err) {
+			f.log.Error("failed to apply the policy file, keeping the tenant's policy",
+				"file", f.path, "tenant", f.tenant, "error", err, "hint", f.command())
+			return
+		}
+
+		select {
+		case <-time.After(deferredRetryInterval):
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // countTimeout limits the count of a policy's effects, which is an estimate if it takes longer.

@@ -19,6 +19,7 @@ import (
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/uuid"
 )
 
@@ -159,40 +160,93 @@ func TestPolicyFileWaitsForTheUpgrade(t *testing.T) {
 	}
 }
 
-// TestPolicyFileWarnsOfItsChanges renames a purpose from which a person has opted out.
-func TestPolicyFileWarnsOfItsChanges(t *testing.T) {
+// TestPolicyFileChanges restarts a replica with changed files. A large tenant is examined after the
+// replica is ready.
+func TestPolicyFileChanges(t *testing.T) {
 	t.Parallel()
+	for name, ids := range map[string]int{"small": 1, "large": maxRecordsAtStart + 1} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			testPolicyFileChanges(t, ids)
+		})
+	}
+}
+
+func testPolicyFileChanges(t *testing.T, ids int) {
+	t.Helper()
 	dir := clitest.ShortDir(t)
 	addr := "unix://" + filepath.Join(dir, "s.sock")
-	start := func(t *testing.T, keepCase bool, purpose string) *clitest.LogFollower {
+
+	// run starts the replica with a file of two purposes, and returns its log once it has stopped.
+	run := func(first, second string, use func(*testing.T, *clitest.LogFollower)) string {
+		var log *clitest.LogFollower
+		t.Run(first+" and "+second, func(t *testing.T) {
+			const document = "purposes: {%s: {bases: [public_task]}, %s: {bases: [public_task]}}"
+			path := clitest.WriteFile(t, "policy.yaml", fmt.Sprintf(document, first, second))
+			log = clitest.LaunchServer(addr, "--data-dir", filepath.Join(dir, "data"),
+				"--policy", path).StopAfter(t).Log
+			log.WaitReady(t)
+			use(t, log)
+		})
+		<-log.Done
+		return log.Text.String()
+	}
+	wantLogged := func(log string, texts ...string) {
+		for _, want := range texts {
+			if !strings.Contains(log, want) {
+				t.Errorf("log is missing %q:\n%s", want, log)
+			}
+		}
+	}
+
+	log := run("ads", "old", func(t *testing.T, _ *clitest.LogFollower) {
 		t.Helper()
-		path := clitest.WriteFile(t, "policy.yaml", fmt.Sprintf(
-			"keep_case: %t\npurposes: {%s: {bases: [public_task]}}", keepCase, purpose))
-		log := clitest.LaunchServer(addr, "--data-dir", filepath.Join(dir, "data"),
-			"--policy", path).StopAfter(t).Log
-		log.WaitReady(t)
-		return log
-	}
-
-	var first *clitest.LogFollower
-	t.Run("first start", func(t *testing.T) {
-		first = start(t, false, "old")
-		clitest.Must(t, addr, "record", "object", "anna", "old")
+		object(t, addr, ids, "ads")
 	})
-	<-first.Done
-	if got := first.Text.String(); strings.Contains(got, "policy change") {
-		t.Errorf("log of the first policy mentions a change:\n%s", got)
+	if strings.Contains(log, "policy change") {
+		t.Errorf("log of the first policy mentions a change:\n%s", log)
 	}
 
-	log := start(t, true, "new")
-	log.WaitMessage(t, "compared today's decisions")
-	for _, want := range []string{
-		"changed keep_case: false", "recorded ids may no longer match", "will fail): old",
-		"everybody without a record becomes allowed: new",
-		"1 person becomes allowed after an earlier opt-out: old",
-	} {
-		if got := log.Text.String(); !strings.Contains(got, want) {
-			t.Errorf("log is missing %q:\n%s", want, got)
+	for range 2 {
+		log = run("offers", "old", func(t *testing.T, log *clitest.LogFollower) {
+			t.Helper()
+			log.WaitMessage(t, "refused the policy file")
+			if got := clitest.Must(t, addr, "policy", "show"); !strings.Contains(got, "ads") {
+				t.Errorf("policy show after a refused file = %q, want the stored policy", got)
+			}
+		})
+		wantLogged(log, fmt.Sprintf("would allow %d pe", ids), "--tenant default --allow-opted-out")
+	}
+
+	log = run("ads", "new", func(t *testing.T, log *clitest.LogFollower) {
+		t.Helper()
+		log.WaitMessage(t, "compared today's decisions")
+	})
+	wantLogged(log, "will fail): old", "everybody without a record becomes allowed: new",
+		"after an earlier opt-out: ads")
+	got, want := strings.Contains(log, "in the background"), ids > maxRecordsAtStart
+	if got != want {
+		t.Errorf("examined %d ids in the background: %t, want %t", ids, got, want)
+	}
+}
+
+// object records the objections of count ids to a permission.
+func object(t *testing.T, addr string, count int, permission string) {
+	t.Helper()
+	events := make([]*consentv1.Event, count)
+	for i := range events {
+		events[i] = &consentv1.Event{
+			Subject: fmt.Sprint("user-", i),
+			Kind:    consentv1.EventKind_EVENT_KIND_OBJECTED,
+			Scope:   &consentv1.Scope{Permissions: []string{permission}},
+		}
+	}
+
+	records := consentv1.NewRecordServiceClient(clitest.Dial(t, addr))
+	for chunk := range slices.Chunk(events, 500) {
+		_, err := records.WriteEvents(t.Context(), &consentv1.WriteEventsRequest{Events: chunk})
+		if err != nil {
+			t.Fatal(err)
 		}
 	}
 }

@@ -98,7 +98,7 @@ type replica struct {
 	clients clientNode
 	served  chan error // receives the results of the servers' Serve calls
 
-	hadKey bool // the pseudonym key existed before this start
+	hadKey     bool // the pseudonym key existed before this start
 	policyFile policyFile
 	background sync.WaitGroup // work that must end before the node is closed
 }
@@ -266,7 +266,10 @@ func (r *replica) run(ctx context.Context, node *cluster.Node, services *server.
 
 	untilStop, stop := context.WithCancel(ctx)
 	defer stop()
-	r.background.Go(func() { r.policyFile.logChanges(untilStop, services) })
+	r.background.Go(func() {
+		r.policyFile.applyDeferred(untilStop)
+		r.policyFile.logChanges(untilStop, services)
+	})
 
 	if err := errors.Join(r.AnnounceReady(), r.printDev()); err != nil {
 		return errors.Join(err, r.shutDown(node, services))

@@ -1,0 +1,356 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/consentd/consentd/cluster"
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/test/testwait"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc/codes"
+)
+
+// scanningNode counts the scans of the guard, and runs a hook after the first one.
+type scanningNode struct {
+	*cluster.Node
+	scans     atomic.Int64
+	afterScan atomic.Pointer[func()]
+}
+
+func (n *scanningNode) EachChangedRecord(
+	ctx context.Context, t *policy.Tenant, after consent.Revision, f func(rules.Record) error,
+) error {
+	n.scans.Add(1)
+	err := n.Node.EachChangedRecord(ctx, t, after, f)
+	if hook := n.afterScan.Swap(nil); hook != nil {
+		(*hook)()
+	}
+	return err
+}
+
+// guardRig is a server on a real node.
+type guardRig struct {
+	rig
+	node *scanningNode
+}
+
+func newGuardRig(t *testing.T) *guardRig {
+	t.Helper()
+	node, err := cluster.Open(t.Context(), cluster.Options{
+		InMemory:     true,
+		MaxStaleness: time.Minute,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { node.Close() })
+	testwait.For(t, "the node to be ready", func() bool { return node.Ready() == nil })
+
+	r := &guardRig{node: &scanningNode{Node: node}}
+	o := optionsOf(node)
+	o.Records = r.node
+	_, conn := serve(t, o)
+	r.connect(conn)
+	return r
+}
+
+func (r *guardRig) put(
+	t *testing.T, request *consentv1.PutPolicyRequest,
+) (*consentv1.PutPolicyResponse, error) {
+	t.Helper()
+	return r.policies.PutPolicy(background(t), request)
+}
+
+func (r *guardRig) mustPut(t *testing.T, tenant, document string) {
+	t.Helper()
+	must[*consentv1.PutPolicyResponse](t)(
+		r.put(t, &consentv1.PutPolicyRequest{Tenant: tenant, Document: document}))
+}
+
+// Settings and purposes of the guard's tests.
+const (
+	interest   = "bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true"
+	noAds      = interest + ", direct_marketing: false"
+	profiling  = interest + ", profiling_for_marketing: true"
+	byConsent  = "bases: [consent], direct_marketing: false"
+	byStatute  = "bases: [legal_obligation], statute: AO, direct_marketing: false"
+	byPost     = ", channels: {post: }"
+	withString = byConsent + ", tcf: [1, 3]"
+)
+
+// purposes returns a policy with a purpose "other", and the given pairs of a name and its settings.
+func purposes(pairs ...string) string {
+	document := "purposes:\n  other: {" + noAds + "}\n"
+	for pair := range slices.Chunk(pairs, 2) {
+		document += fmt.Sprintf("  %s: {%s}\n", pair[0], pair[1])
+	}
+	if strings.Contains(document, "tcf:") {
+		document += "tcf: {vendor: 755, consent: [1, 3]}\n"
+	}
+	return document
+}
+
+func objection(subject string, permissions ...string) *consentv1.Event {
+	return eventOf(subject, consentv1.EventKind_EVENT_KIND_OBJECTED, permissions...)
+}
+
+func TestPolicyGuard(t *testing.T) {
+	t.Parallel()
+	type events = []*consentv1.Event
+	var (
+		objects    = events{objection(anna, "a")}
+		suppressed = events{{Subject: anna, Kind: consentv1.EventKind_EVENT_KIND_SUPPRESSED}}
+		restricted = events{{Subject: anna, Kind: consentv1.EventKind_EVENT_KIND_RESTRICTED}}
+		erased     = events{{Subject: anna, Kind: consentv1.EventKind_EVENT_KIND_ERASED}}
+	)
+	withdrawal := eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "a")
+	withdrawal.OccurredAt = ago(100 * 24 * time.Hour)
+	oldConsent := grant(anna, "a", func(e *consentv1.Event) { e.OccurredAt = ago(72 * time.Hour) })
+
+	const onePerson = "would allow 1 person who has opted out"
+	const anyScans, noScan = false, true
+	r := newGuardRig(t)
+	for i, test := range []struct {
+		name string
+		// versions are applied in order, and the events follow the first. Only the last version may
+		// be refused, with a message that contains want.
+		versions   []string
+		events     events
+		want       string
+		isOrdinary bool
+	}{
+		{"rename", []string{purposes("a", noAds), purposes("b", noAds)},
+			events{objection(anna, "a"), objection("bob", "a"), objection("carl", "other")},
+			"2 people who have opted out: b (after an opt-out of a,", anyScans},
+		{"rename with another basis", []string{purposes("a", byConsent), purposes("b", byStatute)},
+			events{withdrawal}, onePerson, anyScans},
+		{"rename without an objector", []string{purposes("a", noAds), purposes("b", noAds)},
+			events{objection(anna, "other")}, "", anyScans},
+		{"rename under consent", []string{purposes("a", byConsent), purposes("b", byConsent)},
+			events{withdrawal}, "", noScan},
+		{"rename under a consent string",
+			[]string{purposes("a", withString), purposes("b", withString)},
+			events{withdrawal}, onePerson, anyScans},
+		{"rename that keeps a suppression",
+			[]string{purposes("a", profiling), purposes("b", profiling)}, suppressed, "", anyScans},
+		{"remove, then add", []string{purposes("a", noAds), purposes(), purposes("b", noAds)},
+			objects, onePerson, anyScans},
+		{"remove, add something else, then add", []string{
+			purposes("a", noAds), purposes(), purposes("c", byStatute),
+			purposes("c", byStatute, "b", noAds),
+		}, objects, onePerson, anyScans},
+		{"add, then remove", []string{
+			purposes("a", noAds), purposes("a", noAds, "b", noAds), purposes("b", noAds),
+		}, objects, onePerson, anyScans},
+		{"remove, then restore with another basis",
+			[]string{purposes("a", noAds), purposes(), purposes("a", byStatute)},
+			objects, onePerson, anyScans},
+		{"remove, then restore", []string{purposes("a", noAds), purposes(), purposes("a", noAds)},
+			objects, "", noScan},
+		{"remove", []string{purposes("a", noAds), purposes()}, objects, "", noScan},
+		{"add long after a harmless rename", []string{
+			purposes("a", profiling), purposes("b", profiling),
+			purposes("b", profiling, "c", noAds),
+		}, suppressed, "", noScan},
+
+		{"renamed channels keep their opt-outs", []string{
+			purposes("a", noAds+", channels: {web: , post: }"),
+			"channels: {site: web, letter: post}\n" +
+				purposes("a", noAds+", channels: {site: , letter: }"),
+		}, events{objection(anna, "a/web")}, "", anyScans},
+		{"channel of another kind", []string{
+			purposes("a", noAds+", channels: {web: }"), purposes("a", noAds+", channels: {app: }"),
+		}, events{objection(anna, "a/web")}, onePerson, anyScans},
+
+		{"basis without opt-outs", []string{purposes("a", noAds), purposes("a", byStatute)},
+			objects, onePerson + ": a.", anyScans},
+		{"basis that keeps the opt-out", []string{purposes("a", byConsent), purposes("a", noAds)},
+			events{withdrawal, objection("bob", "other")}, "", anyScans},
+		{"no longer profiling", []string{
+			purposes("a", profiling+", gpc: objection"), purposes("a", noAds+", gpc: objection"),
+		}, suppressed, onePerson, anyScans},
+		{"marketing key turns false", []string{
+			purposes("a", interest+byPost+", direct_marketing: true"), purposes("a", noAds+byPost),
+		}, suppressed, onePerson, anyScans},
+		{"marketing key is dropped, then false", []string{
+			purposes("a", interest+byPost+", direct_marketing: true"),
+			purposes("a", interest+byPost), purposes("a", noAds+byPost),
+		}, suppressed, onePerson, anyScans},
+		{"exemption from restriction", []string{
+			purposes("a", byStatute),
+			purposes("a", byStatute+", exempt_from: {restriction: storage}"),
+		}, restricted, onePerson, anyScans},
+		{"exemption from erasure", []string{
+			purposes("a", byStatute),
+			purposes("a", byStatute+", exempt_from: {erasure: legal_obligation}"),
+		}, erased, onePerson, anyScans},
+		{"unconfirmed consent after a withdrawal",
+			[]string{purposes("a", byConsent+", double_opt_in: true"), purposes("a", byConsent)},
+			events{withdrawal, oldConsent}, onePerson, anyScans},
+		{"longer consent after a withdrawal",
+			[]string{purposes("a", byConsent+", expires_after: 1d"), purposes("a", byConsent)},
+			events{withdrawal, oldConsent}, "", anyScans},
+
+		{"Global Privacy Control",
+			[]string{purposes("a", noAds+", gpc: objection"), purposes("a", noAds)},
+			objects, "(the keys gpc and tcf): a", anyScans},
+		{"consent strings", []string{purposes("a", withString), purposes("a", byConsent)},
+			events{oldConsent}, "(the keys gpc and tcf): a", anyScans},
+		{"keep_case is set", []string{purposes(), "keep_case: true\n" + purposes()},
+			events{objection(anna, "other"), grant("bob", "other")},
+			"the records of 2 people, including 1 person who has opted out", anyScans},
+		{"keep_case is cleared", []string{"keep_case: true\n" + purposes(), purposes()},
+			events{objection(anna, "other")}, "changes keep_case", anyScans},
+		{"keep_case without records", []string{purposes(), "keep_case: true\n" + purposes()},
+			nil, "", anyScans},
+		{"keep_case in the first policy", []string{"", "keep_case: true\n" + purposes()},
+			objects, "changes keep_case", anyScans},
+
+		{"first policy", []string{"", purposes("b", noAds)}, objects, "", noScan},
+		{"same policy", []string{purposes("a", noAds), purposes("a", noAds)}, objects, "", noScan},
+		{"title", []string{purposes("a", noAds), purposes("a", noAds+", title: A")},
+			objects, "", noScan},
+		{"new purposes", []string{
+			purposes("a", interest+byPost+", direct_marketing: true"),
+			purposes("a", interest+byPost+", direct_marketing: true", "b", noAds+byPost,
+				"c", interest+byPost+", direct_marketing: true"),
+		}, events{objection(anna, "a/post"), objection("bob", "b/post")}, "", noScan},
+		{"classified purpose", []string{purposes("a", interest), purposes("a", noAds)},
+			suppressed, "", noScan},
+		{"classified messages", []string{
+			purposes("a", interest+byPost, "b", interest+byPost+", direct_marketing: true"),
+			purposes("a", noAds+byPost, "b", interest+byPost+", direct_marketing: true"),
+		}, events{suppressed[0], objection("bob", "a/post")}, "", noScan},
+		{"classified signal",
+			[]string{purposes("a", profiling), purposes("a", profiling+", gpc: ignore")},
+			suppressed, "", noScan},
+		{"classified with another basis",
+			[]string{purposes("a", interest), purposes("a", byStatute)},
+			objects, onePerson, anyScans},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			tenant := fmt.Sprint("case_", i)
+			last := len(test.versions) - 1
+			for number, document := range test.versions[:last] {
+				if document != "" {
+					r.mustPut(t, tenant, document)
+				}
+				if number == 0 && test.events != nil {
+					must[*consentv1.WriteEventsResponse](t)(r.records.WriteEvents(background(t),
+						&consentv1.WriteEventsRequest{Tenant: tenant, Events: test.events}))
+				}
+			}
+
+			r.node.scans.Store(0)
+			r.wantRefusal(t, tenant, test.versions[last], test.want)
+			if scans := r.node.scans.Load(); test.isOrdinary && scans > 0 {
+				t.Errorf("the guard scanned the records %d times, want no scan", scans)
+			}
+		})
+	}
+}
+
+// wantRefusal previews and stores a policy. If want is empty, the policy must need no confirmation.
+func (r *guardRig) wantRefusal(t *testing.T, tenant, document, want string) {
+	t.Helper()
+	request := &consentv1.PutPolicyRequest{Tenant: tenant, Document: document, ValidateOnly: true}
+	refusal := must[*consentv1.PutPolicyResponse](t)(r.put(t, request)).GetRefusal()
+	if !strings.Contains(refusal, want) || (refusal == "") != (want == "") {
+		t.Fatalf("refusal of the preview = %q, want %q", refusal, want)
+	}
+
+	request.ValidateOnly = false
+	if want != "" {
+		_, err := r.put(t, request)
+		got := wantError(t, err, codes.FailedPrecondition, "ALLOWS_OPTED_OUT").Message()
+		namesFlags := strings.Contains(got, "--allow-opted-out") &&
+			strings.Contains(got, "allow_opted_out")
+		if got != refusal || !namesFlags {
+			t.Errorf("PutPolicy() = %q, want the preview's %q, with the flag and field",
+				got, refusal)
+		}
+		request.AllowOptedOut = true
+	}
+
+	stored := must[*consentv1.PutPolicyResponse](t)(r.put(t, request))
+	if want != "" && !stored.GetChanged() {
+		t.Error("the refused policy was stored before it was confirmed")
+	}
+}
+
+// TestPolicyGuardSeesConcurrentChanges changes the tenant after the guard has read its records.
+func TestPolicyGuardSeesConcurrentChanges(t *testing.T) {
+	t.Parallel()
+	r := newGuardRig(t)
+	for tenant, change := range map[string]func(tenant string){
+		"opt_out": func(tenant string) {
+			_, err := r.records.WriteEvents(background(t), &consentv1.WriteEventsRequest{
+				Tenant: tenant,
+				Events: []*consentv1.Event{objection("bob", "a")},
+			})
+			if err != nil {
+				t.Errorf("WriteEvents() during the examination = %v, want nil", err)
+			}
+		},
+		"policy": func(tenant string) {
+			_, err := r.put(t, &consentv1.PutPolicyRequest{
+				Tenant:   tenant,
+				Document: purposes("a", noAds, "c", noAds),
+			})
+			if err != nil {
+				t.Errorf("PutPolicy() during the examination = %v, want nil", err)
+			}
+		},
+	} {
+		r.mustPut(t, tenant, purposes("a", noAds))
+		must[*consentv1.WriteEventsResponse](t)(r.records.WriteEvents(background(t),
+			&consentv1.WriteEventsRequest{
+				Tenant: tenant,
+				Events: []*consentv1.Event{objection(anna, "c")},
+			}))
+
+		r.node.afterScan.Store(new(func() { change(tenant) }))
+		_, err := r.put(t, &consentv1.PutPolicyRequest{
+			Tenant:   tenant,
+			Document: purposes("b", noAds),
+		})
+		wantError(t, err, codes.FailedPrecondition, "ALLOWS_OPTED_OUT")
+	}
+}
+
+// TestPolicyGuardFailsClosed checks that neither a sample nor a failed scan lets a policy through.
+func TestPolicyGuardFailsClosed(t *testing.T) {
+	r := newRig(t, func(o *Options) { o.Records = emptySampler{o.Records} })
+	r.memory.put(t, defaultTenant, purposes("a", noAds))
+	r.write(t, objection(anna, "a"))
+	request := &consentv1.PutPolicyRequest{Document: purposes("b", noAds), AllowEstimate: true}
+
+	_, err := r.policies.PutPolicy(background(t), request)
+	wantError(t, err, codes.FailedPrecondition, "ALLOWS_OPTED_OUT")
+
+	r.memory.failWith(func(call string) error {
+		if call == "EachRecord" {
+			return consent.ErrNotReady
+		}
+		return nil
+	})
+	_, err = r.policies.PutPolicy(background(t), request)
+	wantError(t, err, codes.Unavailable, "NOT_READY")
+}
+
+// emptySampler draws samples that miss every record.
+type emptySampler struct{ Records }
+
+func (emptySampler) SampleRecords(
+	context.Context, *policy.Tenant, func() bool, func(rules.Record) error,
+) (float64, error) {
+	return 0.01, nil
+}
