@@ -169,6 +169,23 @@ func TestPreviewStoresNothing(t *testing.T) {
 	b.get("/policy", http.StatusOK).mustHave(t, "Policy version 1,")
 }
 
+func TestPreviewUsesTitles(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	putPolicy(t, c, "purposes: {a: {title: Old surveys, bases: [vital_interest]}}")
+	write(t, c, grant(time.Hour, "a"))
+	const next = "purposes: {b: {title: {en: Polls, de: Umfragen}, bases: [vital_interest]}}"
+	want := []string{
+		"New: Polls", "Removed, so denied: Old surveys",
+		"Polls: become allowed", "Old surveys: no longer allowed",
+	}
+
+	b := open(t, c)
+	b.post("/policy/try", http.StatusOK, url.Values{"document": {next}}).mustHave(t, want...)
+	putPolicy(t, c, next)
+	b.get("/policy/compare", http.StatusOK).mustHave(t, want...)
+}
+
 func TestPreviewShowsRefusal(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
