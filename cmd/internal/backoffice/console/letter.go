@@ -152,12 +152,3 @@ func (r *request) fileName(kind string) string {
 }
 
 var notInName = regexp.MustCompile(`[^\pL\pN@.]+`)
-
-// exportPerson sends a person's data as JSON, for import into another tenant.
-func exportPerson(r *request) error {
-	file, err := r.tenant().Read(r.Context(), r.who.ID)
-	if err != nil {
-		return err
-	}
-	return r.download(r.fileName("export")+".json", "application/json", file.JSON)
-}

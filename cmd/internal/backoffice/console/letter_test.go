@@ -121,7 +121,7 @@ func (p reply) mustClaimOnly(t *testing.T, kind event.Kind) {
 	t.Helper()
 	for other, claim := range kindClaims {
 		if found := claim.FindString(p.prose()); found != "" && other != kind {
-			t.Errorf("document %s says %q, but the event is %s:\n%s", p.path, found, kind, p.prose())
+			t.Errorf("%s says %q, but the event is %s:\n%s", p.path, found, kind, p.prose())
 		}
 	}
 }
@@ -145,11 +145,7 @@ func (tt groundCase) record(t *testing.T, c *client.Client, id string) {
 	write(t, c, blocking)
 
 	// Decisions from before an erasure was written are unknown.
-	written := time.Now()
-	testwait.For(t, "the clock to advance", func() bool {
-		return time.Since(written) > 2*time.Millisecond
-	})
-	message := use(0, "newsletter/email")
+	message := useFromNow(t, "newsletter/email")
 	message.Evidence = &consentv1.Evidence{Reference: "mailings/42"}
 	write(t, c, message)
 }
@@ -231,6 +227,48 @@ func (tt groundCase) checkDocuments(t *testing.T, b *browser, id string) {
 	}
 }
 
+// TestDocumentsAfterMove records a move with the form, between two messages to the old id. Neither
+// report may find fault with the consent, or report an opt-out.
+func TestDocumentsAfterMove(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct{ from, to, permission string }{
+		{anna, "anna@example.net", "newsletter/email"},
+		{annaTel, "+491717654321", "newsletter/phone"},
+	} {
+		c := newClient(t)
+		if tt.from == annaTel {
+			putPhonePolicy(t, c)
+		}
+		write(t, c, by(tt.from, grant(40*testDay, tt.permission)),
+			by(tt.from, use(30*testDay, tt.permission)))
+		b := open(t, c)
+		b.say(tt.from, "move", url.Values{"address": {tt.to}})
+		write(t, c, by(tt.from, useFromNow(t, tt.permission)))
+
+		person := b.find(tt.from)
+		reports := person.links("Was that allowed, and why?")
+		authority := url.Values{"language": {"en"}, "authority": {"yes"}}
+		for want, document := range map[string]reply{
+			"No: the address or number was given up": b.post(reports[0], http.StatusOK, authority),
+			"Yes: consent was given":                 b.post(reports[1], http.StatusOK, authority),
+			"You gave up this":                       b.post(person.path+"/letter", 0, nil),
+		} {
+			document.mustRead(t, want, "number was given up, so")
+			document.mustClaimOnly(t, event.Undeliverable)
+		}
+	}
+}
+
+// useFromNow returns a message that is later than everything written so far.
+func useFromNow(t *testing.T, permission string) *consentv1.Event {
+	t.Helper()
+	written := time.Now()
+	testwait.For(t, "the clock to advance", func() bool {
+		return time.Since(written) > 2*time.Millisecond
+	})
+	return use(0, permission)
+}
+
 // TestMessageWithTwoPermissions checks that the history and the letter name the denied permission.
 func TestMessageWithTwoPermissions(t *testing.T) {
 	t.Parallel()
@@ -261,7 +299,7 @@ func TestCopyOfLinkedIDs(t *testing.T) {
 	for also, isPartial := range map[string]bool{"K-1001": true, "K-1001\n+491711234567": false} {
 		letter := b.post(path, http.StatusOK, url.Values{"language": {"en"}, "also": {also}})
 		if got := strings.Contains(letter.text, "We may hold more"); got != isPartial {
-			t.Errorf("letter with the ids %q mentions more data = %t, want %t", also, got, isPartial)
+			t.Errorf("letter for %q mentions more data = %t, want %t", also, got, isPartial)
 		}
 
 		file := b.post(path, http.StatusOK, url.Values{"json": {"yes"}, "also": {also}})

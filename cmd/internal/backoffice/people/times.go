@@ -24,10 +24,10 @@ func startsDay(t time.Time) bool {
 // endsDay reports whether t is the last millisecond of a day in its zone.
 func endsDay(t time.Time) bool { return startsDay(t.Add(time.Millisecond)) }
 
-// endsHour reports whether t is the last millisecond of an hour, and so of a day in some zone.
-func endsHour(t time.Time) bool {
+// isLastMillisecond reports whether t is the last millisecond of a minute or an hour.
+func isLastMillisecond(t time.Time, of time.Duration) bool {
 	next := t.Add(time.Millisecond)
-	return next.Equal(next.Truncate(time.Hour))
+	return next.Equal(next.Truncate(of))
 }
 
 // mayPrecede reports whether a blocking event that is stored at the end of a day may have happened
@@ -48,7 +48,7 @@ func (w *Renderer) eventTime(t *timestamppb.Timestamp) string {
 		return ""
 	case startsDay(at) || endsDay(at):
 		return w.day(at)
-	case endsHour(at):
+	case isLastMillisecond(at, time.Hour): // the end of a day in another zone
 		return w.time(t) + w.say(words{" or earlier", " oder früher"})
 	}
 	return w.time(t)

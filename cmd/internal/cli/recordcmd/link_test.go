@@ -135,7 +135,7 @@ func TestEraseLinked(t *testing.T) {
 		t.Errorf("record erase = %+v, want success and a hint to erase the linked ids", got)
 	}
 	own, linked, found := strings.Cut(clitest.Must(t, addr, "subject", "show", "anna@example.com"),
-		"\nOpt-outs of linked ids, which apply here too:\n")
+		"\nBlocking events of linked ids, which apply here too:\n")
 	if !found || !strings.Contains(own, "newsletter/phone  GIVEN") ||
 		strings.Contains(own, "erased") || strings.Contains(own, "WITHDRAWN") ||
 		!strings.Contains(linked, "ERASED  everything") || strings.Contains(linked, "WITHDRAWN") {
