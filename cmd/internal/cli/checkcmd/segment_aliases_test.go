@@ -220,17 +220,38 @@ func TestCommandsWarnOfGroupedAliases(t *testing.T) {
 	}
 }
 
-// TestTooManyAliasesFailOnlyTheirRows spreads 70,001 aliases of "guest" over rows from line 14 on.
-// The unusable rows before them use up the rows that segment names.
+// sharedIDRows returns rows that give the id "guest" over 70,000 aliases.
+func sharedIDRows() string {
+	rows := []byte("guest,d\n")
+	for row := range 700 {
+		rows = fmt.Appendf(rows, "guest,%s\n", numberedRows(fmt.Sprintf("d%d-%%d;", row), 100))
+	}
+	return string(rows)
+}
+
+func TestWatchDeniesPersonWithTooManyAliases(t *testing.T) {
+	t.Parallel()
+	addr := startWithObjectors(t)
+	list := clitest.WriteFile(t, "ids.csv", "uid,dev\nguest,d\nv2,\n")
+	w := startWatch(t, addr, "reco", "--ids", list, "--column", "uid", "--also-column", "dev")
+	defer w.end()
+	w.waitFor(t, "current")
+
+	changed := clitest.WriteFile(t, "ids.csv", "uid,dev\n"+sharedIDRows()+"v2,\n")
+	if err := os.Rename(changed, list); err != nil {
+		t.Fatal(err)
+	}
+	w.want(t, "answer guest NO_ID", "answer v2 LEGITIMATE_INTEREST", "current")
+}
+
+// TestTooManyAliasesFailOnlyTheirRows has the rows of "guest" from line 14 on. The unusable rows
+// before them use up the ten rows that segment names.
 func TestTooManyAliasesFailOnlyTheirRows(t *testing.T) {
 	t.Parallel()
 	addr := startWithObjectors(t, 412)
 
-	list := []byte("user_id,device\nkept,411\n" + strings.Repeat("NULL,\n", 11) + "guest,d\n")
-	for row := range 700 {
-		list = fmt.Appendf(list, "guest,%s\n", numberedRows(fmt.Sprintf("d%d-%%d;", row), 100))
-	}
-	in := clitest.WriteFile(t, "in.csv", string(list)+"out,412\nlast,413\n")
+	in := clitest.WriteFile(t, "in.csv", "user_id,device\nkept,411\n"+
+		strings.Repeat("NULL,\n", 11)+sharedIDRows()+"out,412\nlast,413\n")
 	ask := func(command string) clitest.Result {
 		return clitest.Ask(t, addr, append(strings.Fields(command), in, "--column", "user_id",
 			"--also-column", "device")...)

@@ -300,6 +300,7 @@ func (l *watchList) read(ctx context.Context, list *lists.Reader) error {
 		}
 	}
 
+	people.finish(&unusable)
 	unusable.reportRest()
 	l.cli.ReportHashes(list.HashedColumns())
 	tableflags.ReportWarnings(l.cli, list)

@@ -4,7 +4,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/consentd/consentd/cmd/internal/backoffice/listaudit"
 	"github.com/consentd/consentd/consent/subjectid"
+	"github.com/consentd/consentd/internal/api/checkcore"
 	"github.com/consentd/consentd/lists"
 )
 
@@ -14,7 +16,10 @@ type watchPeople map[string]*watchPerson
 
 type watchPerson struct {
 	ids      []string // the subjects and aliases of all rows
-	unusable bool     // one of the rows is invalid, so an alias may be missing
+	unusable bool     // one of the rows is invalid, or the aliases are too many to check
+
+	file string // of the first row
+	line int
 }
 
 // personKey returns the same key for all spellings of an id.
@@ -27,7 +32,7 @@ func (all watchPeople) add(row *lists.Row) {
 	key := personKey(row.Subject)
 	p := all[key]
 	if p == nil {
-		p = &watchPerson{}
+		p = &watchPerson{file: row.File, line: row.Line}
 		all[strings.Clone(key)] = p
 	}
 
@@ -43,6 +48,25 @@ func (all watchPeople) add(row *lists.Row) {
 	}
 }
 
+// finish removes the repeated ids after the last row. It reports each person with too many aliases,
+// and makes them unusable.
+func (all watchPeople) finish(unusable *unusableRows) {
+	for key, p := range all {
+		slices.Sort(p.ids)
+		p.ids = slices.Compact(p.ids)
+
+		if aliases := len(p.ids) - 1; aliases > checkcore.MaxPersonAliases {
+			p.unusable = true
+			unusable.addShared(&segmentRow{
+				subject: key,
+				file:    p.file,
+				line:    p.line,
+				err:     listaudit.ErrTooManyAliases,
+			})
+		}
+	}
+}
+
 // isUnusable reports whether a subject must get no answer, because an opt-out could be missed.
 func (all watchPeople) isUnusable(subject string) bool {
 	if all == nil {
@@ -55,6 +79,5 @@ func (all watchPeople) isUnusable(subject string) bool {
 // aliasesOf returns the distinct other ids of a subject's person.
 func (all watchPeople) aliasesOf(subject string) []string {
 	ids := slices.Clone(all[personKey(subject)].ids)
-	slices.Sort(ids)
-	return slices.DeleteFunc(slices.Compact(ids), func(id string) bool { return id == subject })
+	return slices.DeleteFunc(ids, func(id string) bool { return id == subject })
 }
