@@ -226,8 +226,8 @@ func TestCheckPeopleWithManyAliases(t *testing.T) {
 		}
 
 		var got []consent.Reason
-		people := peopleOf("anna a", string(guest), "ben b", "guest")
-		for chunk, err := range c.CheckPeople(t.Context(), Segment{Permission: newsletter}, people) {
+		all := peopleOf("anna a", string(guest), "ben b", "guest")
+		for chunk, err := range c.CheckPeople(t.Context(), Segment{Permission: newsletter}, all) {
 			if err != nil {
 				t.Fatalf("%s: CheckPeople() = %v", name, err)
 			}

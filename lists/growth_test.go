@@ -42,14 +42,14 @@ func TestRepeatedColumnsTakeLinearMemory(t *testing.T) {
 
 		cost(1) // loads the vocabulary
 		if small, large := cost(300), cost(3000); large > 13*small {
-			t.Errorf("3,000 columns named %q allocate %d bytes, want at most 13 times the %d of 300",
+			t.Errorf("3,000 columns named %q allocate %d bytes, want under 13 times the %d of 300",
 				name, large, small)
 		}
 	}
 }
 
-// TestRepeatedIDGetsOneCopy guards the opt-out itself, because the server refuses a row with over 64
-// events.
+// TestRepeatedIDGetsOneCopy guards the opt-out itself, because the server refuses a row with
+// over 64 events.
 func TestRepeatedIDGetsOneCopy(t *testing.T) {
 	o := exportOptions
 	o.Column = "contact"

@@ -12,9 +12,9 @@ import (
 // GzipSignature is the start of all gzip files.
 const GzipSignature = "\x1f\x8b"
 
-// The limits against gzip bombs. Ordinary lists compress about 10:1, a million equal rows 400:1, and
-// a sheet with 16,000 empty columns 760:1. Only a run of a few repeated bytes, such as line breaks,
-// comes near the format's maximum of 1,032:1.
+// The limits against gzip bombs. Ordinary lists compress about 10:1, a million equal rows 400:1,
+// and a sheet with 16,000 empty columns 760:1. Only a run of a few repeated bytes, such as line
+// breaks, comes near the format's maximum of 1,032:1.
 const (
 	maxUncheckedGzipBytes = 8 << 20 // allowed with any ratio
 	maxGzipRatio          = 900
