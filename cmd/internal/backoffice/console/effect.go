@@ -62,16 +62,16 @@ func askedFor(events []*consentv1.Event) *consentv1.Event { return events[len(ev
 // whyNoEffect returns the reason why the event that the person asked for has no effect, or the zero
 // phrase. A repeated opt-out changes nothing either, but is in effect.
 func (e *effect) whyNoEffect(asked *consentv1.Event, record *consentv1.SubjectRecord) phrase {
-	isSuperseded := !slices.ContainsFunc(e.Reply.GetEffects(), func(one consentv1.Effect) bool {
-		return one != consentv1.Effect_EFFECT_SUPERSEDED
-	})
-
 	switch {
 	case len(e.Reply.GetStillRetracted()) > 0:
 		return sameAsCorrected
 	case len(e.Reply.GetIgnoredConsents()) > 0:
 		return proofUsedBefore
 	}
+
+	isSuperseded := !slices.ContainsFunc(e.Reply.GetEffects(), func(one consentv1.Effect) bool {
+		return one != consentv1.Effect_EFFECT_SUPERSEDED
+	})
 
 	switch asked.GetKind() {
 	case consentv1.EventKind_EVENT_KIND_UNRESTRICTED:
@@ -86,12 +86,12 @@ func (e *effect) whyNoEffect(asked *consentv1.Event, record *consentv1.SubjectRe
 		}
 
 	case consentv1.EventKind_EVENT_KIND_GRANTED:
-		if e.deniesAllOf(asked) {
+		if e.allowsNothing(asked) {
 			return staysDenied
 		}
 
 	case consentv1.EventKind_EVENT_KIND_CONFIRMED:
-		if e.deniesAllOf(asked) {
+		if e.allowsNothing(asked) {
 			return confirmsNothing
 		}
 
@@ -104,8 +104,6 @@ func (e *effect) whyNoEffect(asked *consentv1.Event, record *consentv1.SubjectRe
 		if isSuperseded {
 			return laterEntryApplies
 		}
-
-	default:
 	}
 	return phrase{}
 }
@@ -171,12 +169,12 @@ func (e *effect) leavesRestricted() bool {
 		})
 }
 
-// deniesAllOf reports whether each of the event's permissions stays denied, and for another reason
-// than a pending double opt-in.
-func (e *effect) deniesAllOf(ev *consentv1.Event) bool {
+// allowsNothing reports whether a consent or a confirmation changes no decision, and each of its
+// permissions stays denied for another reason than a pending double opt-in.
+func (e *effect) allowsNothing(ev *consentv1.Event) bool {
 	isPending := func(lack missing) bool { return lack.Why == "" }
-	return len(e.Missing) == len(ev.GetScope().GetPermissions()) &&
-		!slices.ContainsFunc(e.Missing, isPending) && len(e.Missing) > 0
+	areAllDenied := len(e.Missing) > 0 && len(e.Missing) == len(ev.GetScope().GetPermissions())
+	return areAllDenied && len(e.Changes) == 0 && !slices.ContainsFunc(e.Missing, isPending)
 }
 
 // stopsNothing reports whether an opt-out changes no decision, and leaves something allowed that it
@@ -190,7 +188,7 @@ func (e *effect) stopsNothing(optOut *consentv1.Event) bool {
 		spared[later.GetPermission()] = true
 	}
 
-	// The comparison of a retry has no changes, so the names decide if the opt-out has any.
+	// A retry changes no decision even if its first attempt did, so check the named permissions.
 	isStopped := func(permission string) bool { return !spared[permission] }
 	return len(spared) > 0 && len(e.Changes) == 0 &&
 		!slices.ContainsFunc(optOut.GetScope().GetPermissions(), isStopped)

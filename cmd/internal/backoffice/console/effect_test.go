@@ -97,6 +97,14 @@ func TestRequestWithoutEffect(t *testing.T) {
 			why:    "time is too early",
 		},
 		{
+			name:   "a consent on the day of a restriction",
+			action: actionAgain,
+			before: []*consentv1.Event{restricted(9)},
+			fields: again("offers/email"),
+			advice: newAtNoon,
+			why:    "time is too early",
+		},
+		{
 			name:   "a double opt-in on the day of an objection",
 			action: actionAgain,
 			before: []*consentv1.Event{
