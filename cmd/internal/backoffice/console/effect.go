@@ -22,6 +22,8 @@ type effect struct {
 	// NoEffect says why the write doesn't do what the person asked for. It is empty if the write
 	// does so, at least in part.
 	NoEffect string
+	// SpendsProof is set if the server takes a later event with the same ticket for a replay.
+	SpendsProof bool
 }
 
 // describeEffect describes a write or its dry run. events have their final times. record is the
@@ -40,6 +42,9 @@ func (r *request) describeEffect(
 		Missing:   findMissing(words, reply, asked, outdated),
 		Remaining: stillAllowed(words, reply, asked),
 	}
+
+	overridesBlock := isConsent(asked) || people.EventOf(asked).Kind.EndsDenial()
+	e.SpendsProof = overridesBlock && asked.GetEvidence().GetReference() != ""
 
 	for _, ev := range events {
 		entry := words.Event(&consentv1.RecordedEvent{Event: ev})

@@ -151,6 +151,11 @@ func TestRequestWithoutEffect(t *testing.T) {
 				t.Errorf("allowed() = %q, want it unchanged: %q", got, before)
 			}
 
+			if tt.fields.Has("proof") {
+				preview.mustHave(t, "another attempt needs another ticket")
+				result.mustHave(t, "Another attempt needs another ticket")
+			}
+
 			letter := b.post(result.path, http.StatusOK, url.Values{"language": {"en"}})
 			if name := letter.header.Get("Content-Disposition"); name != "" {
 				t.Errorf("POST to the result sends %s, want no letter", name)
