@@ -266,9 +266,6 @@ func (r *request) recordOf(ctx context.Context, id string) (*consentv1.SubjectRe
 	return record, err
 }
 
-// country returns the default country for phone numbers without a calling code.
-func (r *request) country() string { return r.console.o.Country }
-
 // isPhone reports whether typed is a phone number, given the default country.
 func isPhone(typed, country string) bool {
 	ids, err := lists.ParseSubject(typed, country)
