@@ -256,10 +256,11 @@ func (d *Dir) create(nodeID string) error {
 	}
 
 	// A new directory may contain the lock file, a temporary FORMAT file left by a crash, a key
-	// provided by the operator, and lost+found if it is a mount point.
+	// provided by the operator, and lost+found if it is a mount point. Hidden files come from
+	// storage systems and tools, such as .snapshot and .gitkeep.
 	expected := []string{lockFile, formatFile + durable.TemporarySuffix, KeyFile, "lost+found"}
 	for _, name := range names {
-		if !slices.Contains(expected, name) {
+		if !slices.Contains(expected, name) && !strings.HasPrefix(name, ".") {
 			return fmt.Errorf("%w: %s isn't consentd's data directory (it contains %q but no %s "+
 				"file): choose an empty directory", ErrUnusable, d.path, name, formatFile)
 		}

@@ -110,3 +110,20 @@ func TestCopyLacksLaterStarts(t *testing.T) {
 		t.Error("Lacks(shared or foreign start) = true, want false")
 	}
 }
+
+func TestNewDirectoryMayHaveHiddenFiles(t *testing.T) {
+	for name, want := range map[string]error{
+		".snapshot":  nil,
+		".gitkeep":   nil,
+		"lost+found": nil,
+		"notes.txt":  ErrUnusable,
+	} {
+		disk := vfs.NewMem()
+		if err := disk.MkdirAll(disk.PathJoin("data", name), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Open(disk, "data", "n1"); !errors.Is(err, want) {
+			t.Errorf("Open(directory with %s) = %v, want %v", name, err, want)
+		}
+	}
+}
