@@ -10,8 +10,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-logr/logr"
 	"github.com/spf13/cobra"
 	"go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc"
+	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracegrpc"
 	"go.opentelemetry.io/otel/metric/noop"
@@ -108,6 +110,13 @@ func (f *Endpoints) StartTracing(instance string) {
 	if config.endpoint == "" {
 		return
 	}
+
+	// OpenTelemetry has two global outputs for its errors. Both default to plain text.
+	otelLog := log.With("component", "opentelemetry")
+	otel.SetLogger(logr.FromSlogHandler(otelLog.Handler()))
+	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
+		otelLog.Error("tracing error", "error", err)
+	}))
 
 	protocol := cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"),
 		os.Getenv("OTEL_EXPORTER_OTLP_PROTOCOL"), "grpc")

@@ -2,11 +2,8 @@ package daemon
 
 import (
 	"log/slog"
-	"os"
 	"strings"
 	"testing"
-
-	"github.com/consentd/consentd/internal/test/testexec"
 )
 
 func TestTracingFlags(t *testing.T) {
@@ -66,22 +63,26 @@ func TestUnsupportedTraceProtocol(t *testing.T) {
 	}
 }
 
-// OpenTelemetry reports a malformed header on standard error, so the test runs in a subprocess.
-func TestCollectorTokenIsNotLogged(t *testing.T) {
-	const variable, token = "OTEL_EXPORTER_OTLP_HEADERS", "token-4711"
-	if strings.Contains(os.Getenv(variable), token) {
-		f := &Endpoints{config: new(EndpointConfig), Log: slog.Default()}
-		f.config.tracing.endpoint = "http://127.0.0.1:4317" // never dialed, as there are no spans
-		f.StartTracing("n1")
-		f.tracing.provider.Shutdown(t.Context())
-		return
-	}
+func TestOpenTelemetryErrorsAreLogged(t *testing.T) {
+	const token = "token-4711"
+	for _, tt := range []struct{ variable, value, want string }{
+		{"OTEL_EXPORTER_OTLP_HEADERS", "Authorization: Bearer " + token, "parse headers"},
+		{"OTEL_EXPORTER_OTLP_TIMEOUT", "soon", "parse duration"},
+		{"OTEL_TRACES_SAMPLER", "sometimes", "unsupported sampler"},
+	} {
+		t.Run(tt.variable, func(t *testing.T) {
+			t.Setenv(tt.variable, tt.value)
+			var log strings.Builder
+			handler := slog.NewJSONHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug})
+			f := &Endpoints{config: new(EndpointConfig), Log: slog.New(handler)}
+			f.config.tracing.endpoint = "http://127.0.0.1:4317" // never dialed without spans
 
-	server := testexec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
-	server.Env = append(os.Environ(), variable+"=Authorization: Bearer "+token)
-	out, err := server.CombinedOutput()
-	if err != nil || strings.Contains(string(out), token) {
-		t.Errorf("StartTracing() with a colon in %s = %v, and logged %q, want no token",
-			variable, err, out)
+			f.StartTracing("n1")
+			f.tracing.provider.Shutdown(t.Context())
+			got := log.String()
+			if !strings.Contains(got, tt.want) || strings.Contains(got, token) {
+				t.Errorf("StartTracing() logged %q, want %q and no token", got, tt.want)
+			}
+		})
 	}
 }
