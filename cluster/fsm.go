@@ -31,7 +31,8 @@ type fsm struct {
 	progress *proposal.Progress // may be nil
 	timer    *applyTimer        // may be nil
 	dir      *datadir.Dir       // the directory for slowEntryFile; may be nil
-	stopped  bool               // set once an entry fails to apply
+	applied  appliedRange
+	stopped  bool // set once an entry fails to apply
 }
 
 // If applying an entry takes longer than slowEntry, a description of the entry is written to
@@ -50,6 +51,7 @@ func (f *fsm) Apply(entry *raft.Log) any {
 		return errStopped
 	}
 	f.progress.NoteCommitted(entry.Index)
+	f.applied.extend(entry.Index)
 
 	// A membership change has no commands, but it can be a read index, so the store's applied index
 	// must advance past it.
@@ -117,6 +119,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 
 // Restore installs a snapshot streamed from another replica.
 func (f *fsm) Restore(stream io.ReadCloser) error {
+	f.applied.clear()
 	err := snapshot.Restore(f.store, stream)
 	switch {
 	case errors.Is(err, context.Canceled):

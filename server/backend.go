@@ -211,6 +211,9 @@ type Watching interface {
 	Fill(
 		ctx context.Context, tenant, subject string, atLeast consent.Revision,
 	) (backend.FillResult, error)
+	// EntryID returns a number that identifies the committed log entry at an index, and is the same
+	// on every replica. It returns 0 if this replica doesn't know that entry.
+	EntryID(index uint64) uint64
 	// ClusterBound returns the staleness bound of the cluster.
 	ClusterBound() time.Duration
 }

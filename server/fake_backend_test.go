@@ -565,6 +565,8 @@ func (m *memoryBackend) Changes(
 	return now, nil
 }
 
+func (*memoryBackend) EntryID(uint64) uint64 { return 0 }
+
 func (m *memoryBackend) ChangedAfter(index uint64) (reached <-chan struct{}, leave func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -49,6 +49,7 @@ type reader struct {
 	fills       *fillQueue
 	now         func() time.Time
 	publishedAt *time.Time // when any stream last published a change
+	entryID     *uint64    // identifies the log entry at the cache's position
 	resets      *atomic.Uint64
 
 	sequence uint64      // number of messages received
@@ -64,6 +65,7 @@ type reader struct {
 // resetParts accumulates a cache reset that may span several messages.
 type resetParts struct {
 	at      consent.Revision
+	entryID uint64
 	tenants map[string]*policy.Tenant
 }
 
@@ -181,6 +183,7 @@ func (r *reader) reset(m *consentv1.WatchReset) error {
 	// Epoch ids are random, so a different epoch may be older than the cached one. Defer such a
 	// reset until a pong proves that it is newer.
 	r.pendingReset = r.parts
+	r.pendingReset.entryID = m.GetEntryId()
 	r.parts = nil
 	if was.Epoch == at.Epoch || was == (consent.Revision{}) {
 		r.publishReset()
@@ -191,6 +194,7 @@ func (r *reader) reset(m *consentv1.WatchReset) error {
 // publishReset applies the pending reset to the cache, invalidating all cached records.
 func (r *reader) publishReset() {
 	r.cache.Reset(r.pendingReset.at, r.pendingReset.tenants)
+	*r.entryID = r.pendingReset.entryID
 	r.pendingReset = nil
 	*r.publishedAt = r.now()
 	r.resets.Add(1)
@@ -218,6 +222,7 @@ func (r *reader) applyChanges(m *consentv1.WatchChanges) error {
 	// The pending reset will invalidate all cached records, so the changed buckets can be ignored.
 	if r.pendingReset != nil {
 		r.pendingReset.at.Index = m.GetPosition()
+		r.pendingReset.entryID = m.GetEntryId()
 		for _, t := range tenants {
 			r.pendingReset.tenants[t.Name] = t
 		}
@@ -225,6 +230,7 @@ func (r *reader) applyChanges(m *consentv1.WatchChanges) error {
 	}
 
 	r.cache.Advance(m.GetPosition(), r.buckets, tenants)
+	*r.entryID = m.GetEntryId()
 	*r.publishedAt = r.now()
 	return nil
 }

@@ -31,7 +31,7 @@ func newReader(t *testing.T, cache publisher, wanted ...string) *reader {
 		cache: cache, tenants: wanted, bounds: &bounds{own: time.Second},
 		pings: newPings(new(atomic.Uint64)), loss: &lossState{log: slog.New(slog.DiscardHandler)},
 		now: func() time.Time { return sentAt }, publishedAt: new(time.Time),
-		resets: new(atomic.Uint64), caughtUp: make(chan struct{}),
+		entryID: new(uint64), resets: new(atomic.Uint64), caughtUp: make(chan struct{}),
 	}
 	for range 3 {
 		r.pings.add(&ping{sentAt: sentAt}, time.Hour, func() {})

@@ -13,8 +13,8 @@ import (
 //
 //   - The cluster knows of the loss, and reports it in every pong until an operator repairs it.
 //   - The cache has seen writes that the cluster no longer has, so it would skip the new entries
-//     with the same indexes. A replica can notice that only until the log has regained its former
-//     length, so the cache remembers it for the rest of the epoch.
+//     with the same indexes. Not every replica can notice that, so the cache remembers it for the
+//     rest of the epoch.
 //
 // The cluster's error takes precedence, because its remedy also starts a new epoch.
 //

@@ -112,3 +112,43 @@ func TestClusterLossTakesPrecedence(t *testing.T) {
 		r.wantsLoss(apierrors.ErrCacheAhead.Error())
 	})
 }
+
+// The id of any other entry than the one at the cache's position would cause a false alarm.
+func TestResumesWithTheEntryOfItsPosition(t *testing.T) {
+	reset := func(epoch, position, entryID uint64) *consentv1.WatchResponse {
+		m := watchtest.Reset(epoch, position, watchtest.Tenant("shop", 1, 1))
+		m.GetReset_().EntryId = entryID
+		return m
+	}
+	changes := func(position, entryID uint64) *consentv1.WatchResponse {
+		m := watchtest.Changes(position, nil)
+		m.GetChanges().EntryId = entryID
+		return m
+	}
+
+	inBubble(t, nil, func(r *fixture) {
+		wantResumed := func(after string, position, entryID uint64) {
+			r.t.Helper()
+			synctest.Wait()
+			r.stream.Over <- errors.New("replica failed")
+			r.stream = r.replica.Next(r.t)
+			if got := r.stream.Start; got.GetPosition() != position || got.GetEntryId() != entryID {
+				r.t.Errorf("start after %s = %v, want position %d and entry id %d",
+					after, got, position, entryID)
+			}
+		}
+
+		r.stream.Send(reset(7, 10, 110))
+		wantResumed("a reset", 10, 110)
+		r.stream.Send(changes(11, 111))
+		wantResumed("changes", 11, 111)
+		r.stream.Send(reset(8, 20, 120), changes(21, 121))
+		wantResumed("an unconfirmed reset", 11, 111)
+		r.stream.Send(changes(12, 0))
+		wantResumed("changes from an older replica", 12, 0)
+
+		r.stream.Send(reset(8, 20, 120), changes(21, 121), watchtest.CaughtUp())
+		r.stream.Prove(21)
+		wantResumed("a confirmed reset", 21, 121)
+	})
+}

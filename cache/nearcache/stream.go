@@ -98,6 +98,7 @@ func (s *changeStream) open() (err error) {
 		Tenants:  s.tenants,
 		Epoch:    at.Epoch,
 		Position: at.Index,
+		EntryId:  s.entryID,
 		Rules:    uint32(version.NewestRules),
 	}
 	return s.stream.Send(&consentv1.WatchRequest{

@@ -40,6 +40,7 @@ type watcher struct {
 	outages *outageLog
 
 	publishedAt time.Time // when any change was last published
+	entryID     uint64    // see reader.entryID
 	startedAt   time.Time
 	// lastReceived is the time of the last message from a replica, in nanoseconds since startedAt.
 	lastReceived           atomic.Int64
@@ -129,6 +130,7 @@ func (w *watcher) newStream(route context.Context) *changeStream {
 			fills:       w.fills,
 			now:         w.now,
 			publishedAt: &w.publishedAt,
+			entryID:     &w.entryID,
 			resets:      &w.resets,
 			loss:        &w.loss,
 			caughtUp:    make(chan struct{}),

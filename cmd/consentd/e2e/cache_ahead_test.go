@@ -2,6 +2,9 @@ package e2e
 
 import (
 	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -199,4 +202,43 @@ func TestReleasedSidecarAheadFailsClosed(t *testing.T) {
 		})
 		r.optOut(addr, 20)
 	}
+}
+
+// TestCacheNoticesARegrownLog reverts a replica, which then repeats both its terms and its indexes.
+// The caches reconnect only once the log is longer than before.
+func TestCacheNoticesARegrownLog(t *testing.T) {
+	t.Parallel()
+	data, snapshot := filepath.Join(t.TempDir(), "data"), filepath.Join(t.TempDir(), "snapshot")
+	clitest.Plain.Replica(t, data).Stop(t)
+	if err := os.CopyFS(snapshot, os.DirFS(data)); err != nil {
+		t.Fatal(err)
+	}
+	withdraw := func(addr string, count int) {
+		for i := range count {
+			clitest.Must(t, addr, "record", "withdraw", fmt.Sprint("user-", i), repairedPermission)
+		}
+	}
+
+	replica := clitest.Plain.Replica(t, data)
+	withdraw(replica.Addr, 3)
+	sidecar := clitest.Plain.Sidecar(t, replica.Addr)
+	application := clitest.SDK(t, replica.Addr, client.WithNearCache(16<<20))
+	question := client.Question{Subject: "anna", Permission: repairedPermission}
+	testwait.For(t, "the in-process cache to answer", func() bool {
+		_, err := application.Check(t.Context(), question)
+		return err == nil
+	})
+	replica.Kill(t)
+
+	// The log regrows at an address that the caches don't know.
+	reverted := clitest.Plain.Replica(t, snapshot)
+	withdraw(reverted.Addr, 20)
+	reverted.Kill(t)
+	clitest.Plain.ReplicaAt(t, replica.Addr, snapshot)
+
+	wantApplicationAhead(t, application)
+	testwait.For(t, "the sidecar to fail closed", func() bool {
+		got := clitest.Ask(t, sidecar.Addr, "check", "anna", repairedPermission)
+		return strings.Contains(got.Stderr, cacheAheadAdvice)
+	})
 }

@@ -18,7 +18,9 @@ import (
 // stream opened includes the near cache's position, unless the cluster has lost entries. The test
 // compares two readings of this replica's clock, so no delay or pause can cause a false alarm.
 //
-// If the log has already grown past that position when the stream opens, the loss goes unnoticed.
+// The log may also have grown past that position again. So each position comes with the id of its
+// entry, which the near cache returns when it resumes. A committed entry never changes, so two
+// different ids prove a loss. An unknown id, as from an older peer, proves nothing.
 
 // maxProofWait limits how long a periodic ping waits for a new freshness proof.
 const maxProofWait = 100 * time.Millisecond
@@ -69,5 +71,35 @@ func (r *reader) noteCacheAhead(view *backend.View) bool {
 	if r.resumed.isAheadOf(view) && r.resumed.precedesProof(view) {
 		r.isCacheAhead = true
 	}
+	return r.verifyEntry()
+}
+
+// verifyEntry compares the resumed entry with this replica's as soon as that is known. It returns
+// the same as noteCacheAhead.
+func (r *reader) verifyEntry() (isCacheAhead bool) {
+	if r.unverified != 0 && !r.isCacheAhead {
+		switch own := r.service.log.EntryID(r.resumed.from.Index); {
+		case own == r.unverified:
+			r.unverified = 0
+		case own != 0:
+			r.isCacheAhead = true
+		}
+	}
 	return r.isCacheAhead && r.position.Epoch == r.resumed.from.Epoch
+}
+
+// isUnverifiable reports whether this replica has passed the resumed entry, but no longer knows it.
+// The near cache then has to discard its records, which is safe whether or not the log went back.
+func (r *reader) isUnverifiable(newest consent.Revision) bool {
+	index := r.resumed.from.Index
+	return r.unverified != 0 && index < newest.Index && r.service.log.EntryID(index) == 0
+}
+
+// entryID returns the entry id to send with the stream's position. A near cache that is ahead keeps
+// its old id, so that the next stream detects the loss too if this one breaks before a pong.
+func (r *reader) entryID() uint64 {
+	if r.verifyEntry() {
+		return r.unverified
+	}
+	return r.service.log.EntryID(r.position.Index)
 }

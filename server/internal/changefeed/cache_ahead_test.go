@@ -24,6 +24,17 @@ type provingReplica struct {
 	provenAt  time.Time
 	hasQuorum bool
 	loss      error
+	compacted uint64 // the newest index whose entry is unknown
+}
+
+// entryAt returns the id of a provingReplica's entry.
+func entryAt(index uint64) uint64 { return 5000 + index }
+
+func (r *provingReplica) EntryID(index uint64) uint64 {
+	if index <= r.compacted || index > r.revision().Index {
+		return 0
+	}
+	return entryAt(index)
 }
 
 func (r *provingReplica) head() consent.Revision {
@@ -63,6 +74,16 @@ func (r *provingReplica) View(ctx context.Context, c consent.Consistency) (backe
 // resumeAt opens a stream for a near cache at a position, and returns a function that pings.
 func resumeAt(t *testing.T, replica *provingReplica, position uint64) func() *consentv1.WatchPong {
 	t.Helper()
+	ping, _ := resumeAtEntry(t, replica, position, 0)
+	return ping
+}
+
+// resumeAtEntry is like resumeAt for a near cache that knows its entry's id. It also returns the
+// first message of the stream.
+func resumeAtEntry(
+	t *testing.T, replica *provingReplica, position, entryID uint64,
+) (ping func() *consentv1.WatchPong, first *consentv1.WatchResponse) {
+	t.Helper()
 	service := New(Options{
 		Log: replica, State: replica, Tasks: tasks.NewGroup(slog.New(slog.DiscardHandler)),
 		Now: time.Now,
@@ -71,6 +92,9 @@ func resumeAt(t *testing.T, replica *provingReplica, position uint64) func() *co
 	pongs := make(chan *consentv1.WatchPong)
 	stream := &memoryStream{ctx: t.Context(), asked: make(chan *consentv1.WatchRequest)}
 	stream.send = func(m *consentv1.WatchResponse) error {
+		if m.GetSequence() == 1 {
+			first = m
+		}
 		if pong := m.GetPong(); pong != nil {
 			pongs <- pong
 		}
@@ -78,8 +102,14 @@ func resumeAt(t *testing.T, replica *provingReplica, position uint64) func() *co
 	}
 	go func() { _ = service.Watch(stream) }()
 	stream.asked <- &consentv1.WatchRequest{Message: &consentv1.WatchRequest_Start{
-		Start: &consentv1.WatchStart{Epoch: testEpoch, Position: position, Rules: newestRules},
+		Start: &consentv1.WatchStart{
+			Epoch:    testEpoch,
+			Position: position,
+			EntryId:  entryID,
+			Rules:    newestRules,
+		},
 	}}
+	synctest.Wait()
 
 	return func() *consentv1.WatchPong {
 		defer synctest.Wait()
@@ -87,7 +117,7 @@ func resumeAt(t *testing.T, replica *provingReplica, position uint64) func() *co
 			Message: &consentv1.WatchRequest_Ping{Ping: &consentv1.WatchPing{Id: 1}},
 		}
 		return <-pongs
-	}
+	}, first
 }
 
 func newProvingReplica(applied, committed uint64) *provingReplica {
@@ -162,4 +192,61 @@ func TestOtherEpochRaisesNoAlarm(t *testing.T) {
 		replica.provenAt = time.Now().Add(time.Millisecond)
 		wantAnswers(t, "after a restore", resumeAt(t, replica, 100)())
 	})
+}
+
+func TestRegrownLog(t *testing.T) {
+	const position, lostEntry = 100, 4711
+	for name, applied := range map[string]uint64{
+		"replica behind the cache": position - 10,
+		"replica at the cache":     position,
+		"replica past the cache":   position + 10,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				replica := newProvingReplica(applied, max(applied, position))
+				ping, first := resumeAtEntry(t, replica, position, lostEntry)
+				wantCacheAhead(t, "for another entry", ping(), apierrors.ErrCacheAhead)
+				changes := first.GetChanges()
+				if changes != nil && changes.GetEntryId() != lostEntry {
+					t.Errorf("first message = %v, want the cache's own entry id", first)
+				}
+
+				replica.epoch++
+				wantAnswers(t, "in a new epoch", ping())
+			})
+		})
+	}
+}
+
+func TestEntryIDRaisesNoFalseAlarm(t *testing.T) {
+	const position = 100
+	for _, tt := range []struct {
+		name                                 string
+		applied, compacted, restores, cached uint64
+		wantReset                            bool
+	}{
+		{name: "same entry", applied: 110, cached: entryAt(position)},
+		{name: "lagging replica", applied: 90, cached: entryAt(position)},
+		{name: "older cache", applied: 110, compacted: 105},
+		{name: "compacted entry", applied: 110, compacted: 105, cached: 1, wantReset: true},
+		{name: "other epoch", applied: 110, restores: 1, cached: 1, wantReset: true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				replica := newProvingReplica(tt.applied, 110)
+				replica.compacted = tt.compacted
+				replica.epoch += tt.restores
+				ping, first := resumeAtEntry(t, replica, position, tt.cached)
+				wantAnswers(t, "after resuming", ping())
+
+				if isReset := first.GetReset_() != nil; isReset != tt.wantReset {
+					t.Errorf("first message = %v, want a reset: %t", first, tt.wantReset)
+				}
+				sent := max(first.GetReset_().GetEntryId(), first.GetChanges().GetEntryId())
+				if tt.applied > position && sent != entryAt(tt.applied) {
+					t.Errorf("first message = %v, want entry id %d", first, entryAt(tt.applied))
+				}
+			})
+		})
+	}
 }

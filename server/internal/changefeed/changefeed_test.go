@@ -80,6 +80,7 @@ func (r *fakeReplica) ChangedAfter(index uint64) (reached <-chan struct{}, leave
 }
 
 func (*fakeReplica) ClusterBound() time.Duration { return testBound }
+func (*fakeReplica) EntryID(uint64) uint64       { return 0 }
 func (*fakeReplica) LostWrites() error           { return nil }
 func (*fakeReplica) Migrating() error            { return nil }
 

@@ -51,6 +51,7 @@ type reader struct {
 	tenantNumbers map[uint32]bool          // internal numbers of the followed tenants
 	numbersAt     uint64                   // log index as of which tenantNumbers is complete
 	caughtUp      bool                     // the initial catch-up is complete
+	unverified    uint64                   // the id of the resumed entry; 0 once it has matched
 	isCacheAhead  bool                     // see noteCacheAhead
 	sequence      uint64                   // sequence number of the last message sent
 	subjectBuf    []backend.ChangedSubject // scratch buffer
@@ -184,6 +185,12 @@ func (r *reader) catchUp() error {
 	case newest.To.Epoch:
 		// The near cache is resuming. Look up the tenant numbers that filter its changes.
 		r.filterTenants(&newest)
+		if r.isUnverifiable(newest.To) {
+			err := r.reset(consentv1.WatchResetReason_WATCH_RESET_REASON_POSITION_GONE)
+			if err != nil {
+				return err
+			}
+		}
 	}
 	if err := r.sendUpTo(newest.To); err != nil {
 		return err
