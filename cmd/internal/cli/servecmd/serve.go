@@ -35,8 +35,8 @@ func NewCommand(c *cli.Context) *cobra.Command {
 a time.
 
 On its first start, a single replica creates pseudonym.key in the data directory. Keep a copy
-elsewhere: without this key, no record can be looked up. From then on, set --join-only, so that a
-replica that has lost its volume doesn't start over without the opt-outs.
+elsewhere: without this key, no record can be looked up. For backups, and so that a replica that
+has lost its volume doesn't start over from --policy, set --pseudonym-key-file to another disk.
 
 For high availability, run a cluster: start each replica with --raft-listen, --join and
 --bootstrap-expect, and keep these flags on restarts. All replicas must share one pseudonym key,
