@@ -1,7 +1,6 @@
 package console
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -111,9 +110,7 @@ func (r *request) importsOnServer(recorded []*recordedList) map[uint64]*consentv
 		return nil
 	}
 
-	ctx, cancel := context.WithTimeout(r.Context(), r.console.o.AnswerTimeout)
-	defer cancel()
-	all, err := importer.Since(ctx, r.session.client, r.console.o.Tenant, oldest)
+	all, err := importer.Since(r.Context(), r.session.client, r.console.o.Tenant, oldest)
 	if err != nil {
 		r.console.o.Logger.Warn("failed to list the imports", "error", err)
 	}
@@ -196,9 +193,7 @@ func showRecordedList(r *request, c listCheck, _ *listCheck) error {
 // neighborsOf describes the imports that may be other attempts of an undone import. It returns nil
 // if the server doesn't answer.
 func (r *request) neighborsOf(number uint64) []listedImport {
-	ctx, cancel := context.WithTimeout(r.Context(), r.console.o.AnswerTimeout)
-	defer cancel()
-	neighbors, err := importer.Neighbors(ctx, r.session.client, r.console.o.Tenant, number)
+	neighbors, err := importer.Neighbors(r.Context(), r.session.client, r.console.o.Tenant, number)
 	if err != nil {
 		r.console.o.Logger.Warn("failed to list the imports", "error", err)
 	}

@@ -280,6 +280,11 @@ func aboutList(p func(r *request, now listCheck, c *listCheck) error) page {
 		if c == nil {
 			return errNotFound
 		}
+
+		// Slow work runs in the background, so these pages needn't wait long for the server.
+		ctx, cancel := context.WithTimeout(r.Context(), r.console.o.AnswerTimeout)
+		defer cancel()
+		r.Request = r.WithContext(ctx)
 		return p(r, now, c)
 	}
 }
