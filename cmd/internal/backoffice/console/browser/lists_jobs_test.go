@@ -305,16 +305,10 @@ func TestJobsOfPolicy(t *testing.T) {
 }
 
 // TestImportOverridesOptOut previews a list with three consents dated July. One belongs to Anna,
-// who opted out in May.
+// whose opt-out of May is recorded while the preview is open.
 func TestImportOverridesOptOut(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	s.record(anna, &consentv1.Event{
-		Kind:       consentv1.EventKind_EVENT_KIND_WITHDRAWN,
-		Scope:      &consentv1.Scope{Permissions: []string{"newsletter/email"}},
-		OccurredAt: timestamppb.New(time.Date(2026, time.May, 10, 9, 0, 0, 0, time.UTC)),
-	})
-
 	list := "Email;Subscribed at;Confirmed at;Method;Source;Proof;Notice version\n"
 	for _, person := range []string{anna, "bert@example.org", "kim@example.org"} {
 		list += person + ";2026-07-01T10:00:00Z;2026-07-01T10:05:00Z;web_form;shop;forms/july;3\n"
@@ -323,7 +317,18 @@ func TestImportOverridesOptOut(t *testing.T) {
 	b := s.officer()
 	b.checkFiles("July.csv", list)
 	b.proceed(`[href$="/import"]`)
+	b.mustHaveFacts("of them had opted out", "0")
+
+	s.record(anna, &consentv1.Event{
+		Kind:       consentv1.EventKind_EVENT_KIND_WITHDRAWN,
+		Scope:      &consentv1.Scope{Permissions: []string{"newsletter/email"}},
+		OccurredAt: timestamppb.New(time.Date(2026, time.May, 10, 9, 0, 0, 0, time.UTC)),
+	})
+	b.proceed("main .first")
 	b.mustHaveFacts("by e-mail: become allowed", "3", "of them had opted out", "1")
-	b.mustSay("The list overrides these opt-outs")
+	b.mustSay("Nothing was recorded", "The list overrides these opt-outs")
 	b.inspect("list-overrides-opt-out")
+
+	b.proceed("main .first")
+	b.mustSay("The list is imported")
 }
