@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/consentd/consentd/client"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -53,6 +54,7 @@ func (l *faultyLink) unary(ctx context.Context, method string, request, reply an
 	conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption) error {
 	err := invoke(ctx, method, request, reply, conn, o...)
 	if l.lostMethod.Load() == method {
+		proto.Reset(reply.(proto.Message))
 		return errCut
 	}
 	return err

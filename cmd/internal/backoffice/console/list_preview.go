@@ -130,20 +130,19 @@ func (data *recordData) setChanges(words *people.Renderer, changes *importer.Cha
 	data.IsUnclear = changes.Incomplete
 	data.Blocked = changes.Blocked
 
-	for _, name := range words.Permissions() {
-		for _, change := range changes.Permissions {
-			if change.Permission != name {
-				continue
-			}
-
-			data.Changes = append(data.Changes, listChange{
-				Permission: words.Permission(name),
-				Allowed:    change.Allowed,
-				OptedOut:   change.OptedOut,
-				Denied:     change.Denied,
-			})
-			data.OverridesOptOuts = data.OverridesOptOuts || change.OptedOut > 0
-		}
+	// The order is empty if the policy can't be read at the moment.
+	order := words.Permissions()
+	byPolicy := func(a, b importer.Change) int {
+		return slices.Index(order, a.Permission) - slices.Index(order, b.Permission)
+	}
+	for _, change := range slices.SortedStableFunc(slices.Values(changes.Permissions), byPolicy) {
+		data.Changes = append(data.Changes, listChange{
+			Permission: words.Permission(change.Permission),
+			Allowed:    change.Allowed,
+			OptedOut:   change.OptedOut,
+			Denied:     change.Denied,
+		})
+		data.OverridesOptOuts = data.OverridesOptOuts || change.OptedOut > 0
 	}
 }
 

@@ -130,3 +130,13 @@ func TestPreviewOfOptOutsNamesLaterConsents(t *testing.T) {
 	b.preview(result, recordOptOuts).mustHave(t, warning+"2.")
 	b.preview(result, recordAll).mustNotSay(t, warning)
 }
+
+func TestPreviewNeedsNoPolicy(t *testing.T) {
+	t.Parallel()
+	b, link, c := openFaulty(t)
+	withdrawAt(t, c, anna, inMay)
+	result := b.checkAnnaAndOptOuts(0)
+
+	link.lostMethod.Store(consentv1.PolicyService_GetPolicy_FullMethodName)
+	b.preview(result, recordAll).mustHave(t, "become allowed</dt><dd>1<", saysOverrides)
+}

@@ -343,7 +343,7 @@ func TestRefusalsAreRecorded(t *testing.T) {
 	page := marketing.uploadAll(said)
 	page.mustHave(t, "Record these 2 opt-outs", "opt-out that isn&#39;t recorded is forgotten")
 	marketing.get(page.path+"/import", http.StatusForbidden)
-	preview := marketing.get(page.path+"/refusals", http.StatusOK)
+	preview := marketing.preview(page, recordOptOuts)
 	preview.mustHave(t, "Record these 2 opt-outs?", "<dd>2</dd>", "can&#39;t undo an import yourself")
 	if !mayMail(t, c, "anna@example.org") {
 		t.Fatal("mayMail(anna) after previewing the opt-outs = false, want true")
@@ -397,7 +397,7 @@ func TestListIsImported(t *testing.T) {
 	b := open(t, c)
 	page := b.uploadAll([2]string{"list.csv", twoStatuses})
 	page = b.result(b.post(page.path, http.StatusOK, proven))
-	preview := b.get(page.path+"/import", http.StatusOK)
+	preview := b.preview(page, recordAll)
 	preview.mustHave(t, "Import this list?", "e-mail: become allowed</dt><dd>1</dd>",
 		"e-mail: no longer allowed</dt><dd>1</dd>", "<dt>Status</dt><dd>status</dd>")
 	recorded := b.record(preview)
@@ -420,7 +420,7 @@ func TestListIsntImportedTwice(t *testing.T) {
 	t.Parallel()
 	b := open(t, newClient(t))
 	page := b.uploadAll([2]string{"list.csv", twoStatuses})
-	preview := b.get(page.path+"/refusals", http.StatusOK)
+	preview := b.preview(page, recordOptOuts)
 	c := b.console.checks.all[0]
 	if _, err := b.console.checks.reserve(t.Context(), c); err != nil {
 		t.Fatal(err)
