@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -218,6 +220,14 @@ func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
 			row.Events = slices.DeleteFunc(row.Events, func(e *consentv1.Event) bool {
 				return !IsRefusal(e)
 			})
+		}
+
+		// The server would refuse the whole request, and with it the opt-outs of other rows.
+		if n := len(row.Events); n > backend.MaxRowEvents {
+			row.Err = fmt.Errorf("the row has %d events, but the limit is %d: split its ids "+
+				"over several rows", n, backend.MaxRowEvents)
+			row.LostOptOut = row.LostOptOut || slices.ContainsFunc(row.Events, isBlocking)
+			row.Events = nil
 		}
 
 		r.mutex.Lock()
