@@ -26,3 +26,16 @@ func TestSummaryOfRepeatedColumns(t *testing.T) {
 		}
 	}
 }
+
+// TestDryRunOfSharedID has more events of one id than a write can compare.
+func TestDryRunOfSharedID(t *testing.T) {
+	t.Parallel()
+	addr := startWithPolicy(t, interestPolicy)
+	list := clitest.WriteFile(t, "in.csv",
+		"email,status\n"+strings.Repeat("guest@example.org,unsubscribed\n", 5_100))
+
+	got := clitest.Must(t, addr, "import", list, "--permission", "newsletter/email", "--dry-run")
+	if !strings.Contains(got, "5100 (") || !strings.Contains(got, "may be incomplete") {
+		t.Errorf("import --dry-run = %q, want 5100 rows and an incomplete comparison", got)
+	}
+}
