@@ -3,6 +3,7 @@ package bench
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,8 +12,10 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/bench/report"
+	"github.com/consentd/consentd/internal/api/serveraddr"
 	"github.com/consentd/consentd/internal/lib/ctxsleep"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc/status"
 )
 
 const (
@@ -30,7 +33,7 @@ func measureWithdrawals(
 	if len(addresses) == 0 {
 		addresses = strings.Split(l.o.Target, ",")
 	}
-	asked, err := l.o.connect(addresses)
+	asked, err := l.o.connectReached(ctx, addresses)
 	if err != nil {
 		return nil, err
 	}
@@ -54,6 +57,47 @@ func measureWithdrawals(
 		newFigure("last-allow", float64(longest)/float64(time.Microsecond), "µs"),
 		newFigure("withdrawal-count", float64(took.TotalCount()), ""),
 	}, nil
+}
+
+// connectReached connects to the addresses that withdrawals must reach. A sidecar on this machine
+// usually has no TLS, even if the replicas do.
+func (o *Options) connectReached(ctx context.Context, addresses []string) (connections, error) {
+	var all connections
+	for _, address := range addresses {
+		options := *o
+		if o.Conn.TLS != nil && isLocalPlaintext(ctx, address, o.Conn.TLS) {
+			options.Conn.TLS = nil
+		}
+
+		conn, err := options.connect([]string{address})
+		if err != nil {
+			all.close()
+			return nil, err
+		}
+		all = append(all, conn...)
+	}
+	return all, nil
+}
+
+// isLocalPlaintext reports whether an address is a Unix socket, which never has TLS, or a loopback
+// port that answers a TLS handshake in plaintext.
+func isLocalPlaintext(ctx context.Context, address string, config *tls.Config) bool {
+	server, err := serveraddr.Parse(address)
+	switch {
+	case err != nil || !server.IsLocal():
+		return false
+	case server.Socket != "":
+		return true
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, propagationTimeout)
+	defer cancel()
+	conn, err := (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", server.String())
+	if err == nil {
+		_ = conn.Close() // nothing was written
+	}
+	_, isPlaintext := errors.AsType[tls.RecordHeaderError](err)
+	return isPlaintext
 }
 
 // withdraw writes a consent, waits until every address returns ALLOW, withdraws it, and returns the
@@ -130,8 +174,10 @@ func (p *poller) poll(
 
 		isFinal := err != nil && !isTransient(err)
 		if isFinal || ctxsleep.For(ctx, pollInterval) != nil {
-			return fmt.Errorf("%s didn't answer %s within %s: %w", p.address, expected,
-				propagationTimeout, cmp.Or(err, ctx.Err()))
+			// The status isn't wrapped, or callers would take it for a failure of the target.
+			cause := status.Convert(cmp.Or(err, ctx.Err())).Message()
+			return fmt.Errorf("%s didn't answer %s within %s: %s", p.address, expected,
+				propagationTimeout, cause)
 		}
 	}
 }
