@@ -247,7 +247,9 @@ func (p *publisher) jumpAhead(day int) {
 
 func (p *publisher) putPolicy(tenant string, day int, s publisherSettings) error {
 	_, err := p.replica.policies.PutPolicy(p.t.Context(), &consentv1.PutPolicyRequest{
-		Tenant: tenant, Document: s.document(tenant, day),
+		Tenant:        tenant,
+		Document:      s.document(tenant, day),
+		AllowOptedOut: true, // the settings are random
 	})
 	return err
 }

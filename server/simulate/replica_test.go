@@ -119,7 +119,7 @@ func (r *replica) advanceTo(now time.Time) {
 
 func (r *replica) putPolicy(document string) {
 	r.t.Helper()
-	request := &consentv1.PutPolicyRequest{Document: document}
+	request := &consentv1.PutPolicyRequest{Document: document, AllowOptedOut: true}
 	if _, err := r.policies.PutPolicy(r.t.Context(), request); err != nil {
 		r.t.Fatal(err)
 	}

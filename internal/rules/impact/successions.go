@@ -72,7 +72,8 @@ func (l *lineage) successors(old *policy.Permission) (found []*policy.Permission
 		isAddedNow := l.current().Permission(p.Name) == nil
 		_, hasNewChannelName := policy.FindScope(p.Renamed, old.ID)
 		switch {
-		case hasNewChannelName:
+		case isAddedNow && hasNewChannelName:
+			// Decisions already follow a renamed channel, so its successor is known.
 			renamed = append(renamed, p)
 		case isAddedNow && isRemovedNow:
 			// A rename in one version can change every other setting too.
