@@ -221,14 +221,7 @@ func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
 				return !IsRefusal(e)
 			})
 		}
-
-		// The server would refuse the whole request, and with it the opt-outs of other rows.
-		if n := len(row.Events); n > backend.MaxRowEvents {
-			row.Err = fmt.Errorf("the row has %d events, but the limit is %d: split its ids "+
-				"over several rows", n, backend.MaxRowEvents)
-			row.LostOptOut = row.LostOptOut || slices.ContainsFunc(row.Events, isBlocking)
-			row.Events = nil
-		}
+		limitEvents(&row)
 
 		r.mutex.Lock()
 		r.uncounted = append(r.uncounted, row)
@@ -241,6 +234,30 @@ func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
 		if isSendable(row) && !yield(&consentv1.ImportRow{Row: number, Events: row.Events}, nil) {
 			return
 		}
+	}
+}
+
+// limitEvents handles a row with too many events, for which the server may refuse the whole
+// request. The row keeps its blocking events if they fit, and is otherwise rejected.
+func limitEvents(row *lists.Row) {
+	if len(row.Events) <= backend.MaxRowEvents {
+		return
+	}
+	err := fmt.Errorf("the row has %d events, but the limit is %d: split its ids over several rows",
+		len(row.Events), backend.MaxRowEvents)
+
+	row.Events = slices.DeleteFunc(row.Events, func(e *consentv1.Event) bool {
+		return !isBlocking(e)
+	})
+	switch n := len(row.Events); {
+	case n == 0:
+		row.Err = err
+	case n <= backend.MaxRowEvents:
+		row.LeftOut = err
+	default:
+		row.Err = err
+		row.Events = nil
+		row.LostOptOut = true
 	}
 }
 
