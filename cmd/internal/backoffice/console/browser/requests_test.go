@@ -170,3 +170,23 @@ func TestPhoneNumber(t *testing.T) {
 	b.click("main .first")
 	b.mustSay("+491711234567", "Understood from “0171/1234567”")
 }
+
+// TestAnotherCustomersAddress checks that linking an address with a history needs a confirmation.
+func TestAnotherCustomersAddress(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.record(anna, customer()...)
+	const number = "+491711234567"
+	s.record(number, customer()[0])
+	b := s.officer()
+
+	b.beAsked(anna, "“I have a new address”")
+	b.setField("New e-mail address or phone number", number)
+	b.goBy("Continue")
+	b.mustSay("No address is replaced", "The new address already has entries")
+	b.inspect("preview-taken")
+
+	b.tickBy("Yes, the same person uses")
+	b.goBy("Record it")
+	s.mustAllow(anna, mails)
+}
