@@ -111,12 +111,11 @@ var ruleSentences = [ruleCount]struct {
 	ruleUndeliverable: {
 		about: []event.Kind{event.Undeliverable},
 		says: Sentences{
-			Person: LocalizedText{"Our messages to you came back.",
-				"Unsere Nachrichten an Sie kamen zurück."},
-			Staff: LocalizedText{"Messages to this address bounce.",
-				"Nachrichten an diese Adresse kommen zurück."},
-			Report: LocalizedText{"messages to this address bounced %s",
-				"Nachrichten an diese Adresse kamen %s zurück"},
+			Person: LocalizedText{"We can't reach you at this address or number.",
+				"Unter dieser Adresse oder Nummer erreichen wir Sie nicht."},
+			Staff: LocalizedText{"Is recorded as undeliverable.", "Ist als unzustellbar erfasst."},
+			Report: LocalizedText{"the address or number was recorded as undeliverable %s",
+				"die Adresse oder Nummer wurde %s als unzustellbar erfasst"},
 		},
 	},
 	ruleSignalRefused: {
@@ -278,10 +277,11 @@ var ruleSentences = [ruleCount]struct {
 	ruleInvalidated: {
 		about: []event.Kind{event.Invalidated},
 		says: Sentences{
-			Person: LocalizedText{"The recorded consent isn't valid.",
-				"Die erfasste Einwilligung ist unwirksam."},
-			Staff:  LocalizedText{"The consent is invalid.", "Die Einwilligung ist unwirksam."},
-			Report: LocalizedText{"the consent is invalid", "die Einwilligung ist unwirksam"},
+			Person: LocalizedText{"The recorded consent doesn't apply.",
+				"Die erfasste Einwilligung gilt nicht."},
+			Staff: LocalizedText{"The consent doesn't apply.", "Die Einwilligung gilt nicht."},
+			Report: LocalizedText{"the recorded consent doesn't apply",
+				"die erfasste Einwilligung gilt nicht"},
 		},
 	},
 	ruleUnproven: {
