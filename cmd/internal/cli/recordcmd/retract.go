@@ -342,7 +342,7 @@ func reportLinked(c *cli.Context, w *recordWrite) {
 		takeBack = ""
 	}
 	keepsData := w.receipts == nil || slices.ContainsFunc(w.receipts, func(r people.Receipt) bool {
-		return r.LinkedIDs > 0
+		return r.MayHaveOtherIDs
 	})
 	isLinked := slices.ContainsFunc(w.reply.GetComparison().GetSubjects(),
 		(*consentv1.ComparedSubject).GetLinked)
