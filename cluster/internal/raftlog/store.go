@@ -36,8 +36,10 @@ var CurrentTermKey = []byte("CurrentTerm")
 var appliedKey = []byte("Applied")
 
 const (
-	logCacheBytes    = 8 << 20
 	logMemTableBytes = 16 << 20
+	// logCacheBytes includes two memtables, because Pebble reserves their size in the cache.
+	// Without room for blocks, every freshness proof would read and decompress the term from a file.
+	logCacheBytes = 2*logMemTableBytes + 4<<20
 )
 
 // Store is Raft's log and stable store. Writes are synced before they return.
