@@ -75,6 +75,10 @@ func (f *foldState) finish(
 func FoldLate(
 	r Record, history []event.Event, ev event.Event, c FoldContext,
 ) (next Record, effect event.Effect, keep bool) {
+	if ev.Kind == event.Retracted {
+		next, outcome := NewRetractionFold(history, c).Add(r, ev)
+		return next, outcome.Effect, outcome.Keep
+	}
 	if original := c.IndexOfOriginal(history, ev); original >= 0 {
 		return r, c.exactReplayEffect(r, history, original), false
 	}
@@ -92,13 +96,13 @@ func FoldLate(
 	}
 
 	f := foldEvents(all, len(history), c)
-	return f.record, c.finishLate(r, f.record, history, &ev, f.watched[0]), true
+	return f.record, c.finishLate(r, f.record, &ev, f.watched[0]), true
 }
 
 // finishLate returns the effect of an event that has turned r into next, and sets the revision of
 // next.
 func (c *FoldContext) finishLate(
-	r, next Record, history []event.Event, ev *event.Event, atItsTime watchedEvent,
+	r, next Record, ev *event.Event, atItsTime watchedEvent,
 ) event.Effect {
 	if !r.EqualForDecisions(next) {
 		// The record changed, but report Superseded if it doesn't fully reflect the event: an
@@ -113,14 +117,10 @@ func (c *FoldContext) finishLate(
 	if r.EqualFacts(next) {
 		next.setHeader(next.Newest(), r.Index(), c.Tenant)
 	}
-	switch {
-	case ev.Kind == event.Retracted:
-		return noOpRetractionEffect(history, ev.Retraction.Of)
-	case atItsTime.omitsAttributes:
+	if atItsTime.omitsAttributes {
 		return event.Superseded
-	default:
-		return onUnchangedRecord(atItsTime.effect)
 	}
+	return onUnchangedRecord(atItsTime.effect)
 }
 
 // isOverriddenIn reports whether the event is a withdrawal or refusal that a later consent in r
@@ -207,19 +207,7 @@ func (f *foldState) applyAll(events []event.Event, watchFrom int) (newest consen
 	s := c.statementsOf(events)
 	f.reassignedAtOnce = s.reassignedAtOnce()
 	for _, m := range s.timeline() {
-		ev := &events[m.event]
-		effect := event.Superseded
-		f.omitsAttributes = false
-
-		// Skip retracted events, and also their replays (m.retractedAt != 0).
-		if isEffective(events, s.retractedBy, m.event) && m.retractedAt == 0 {
-			effect = f.applyAt(ev, m)
-		} else if ev.Kind == event.Erased {
-			// Retracting an erasure doesn't restore the erased attributes, so record that they may
-			// be missing (see mayLackAttributes).
-			f.raise(factSubject, erasureRetracted, ev.OccurredAt)
-		}
-		f.keepReference(ev)
+		effect := f.applyStep(&s, m)
 
 		// An event may be folded in several steps. It is Applied if any step is.
 		if i := m.event - watchFrom; i >= 0 && i < len(f.watched) {
@@ -232,9 +220,28 @@ func (f *foldState) applyAll(events []event.Event, watchFrom int) (newest consen
 
 		// Include retracted events in the record's newest time. If such an event is resent, it is
 		// then treated as out of order, and checked against the history for replays.
-		newest = max(newest, ev.OccurredAt)
+		newest = max(newest, events[m.event].OccurredAt)
 	}
 	return newest
+}
+
+// applyStep folds one step of a history's timeline, and returns its effect.
+func (f *foldState) applyStep(s *statements, m timelineStep) event.Effect {
+	ev := &s.events[m.event]
+	effect := event.Superseded
+	f.omitsAttributes = false
+
+	// Skip retracted events, and also their replays (m.retractedAt != 0).
+	if isEffective(s.events, s.retractedBy, m.event) && m.retractedAt == 0 {
+		effect = f.applyAt(ev, m)
+	} else if ev.Kind == event.Erased {
+		// Retracting an erasure doesn't restore the erased attributes, so record that they may be
+		// missing (see mayLackAttributes).
+		f.raise(factSubject, erasureRetracted, ev.OccurredAt)
+	}
+
+	f.keepReference(ev)
+	return effect
 }
 
 // trackEvidence allocates the references and submissions maps, which Fold leaves nil.
@@ -253,8 +260,7 @@ func (f *foldState) prepareHistory(events []event.Event) {
 		if isGuardianAuthorisation(&ev.Attributes) {
 			f.recorded = map[grantKey]event.Recording{}
 		}
-		readsGrantReferences := ev.Kind == event.Used || (isSubmission(ev) && ev.IsDenial())
-		if readsGrantReferences && f.grantReferences == nil {
+		if readsGrantReferences(ev) && f.grantReferences == nil {
 			f.grantReferences = map[referencedGrant]bool{}
 		}
 		if isSubmission(ev) {
@@ -264,6 +270,11 @@ func (f *foldState) prepareHistory(events []event.Event) {
 			}
 		}
 	}
+}
+
+// readsGrantReferences reports whether folding the event may need foldState.grantReferences.
+func readsGrantReferences(ev *event.Event) bool {
+	return ev.Kind == event.Used || (isSubmission(ev) && ev.IsDenial())
 }
 
 // onUnchangedRecord returns the effect to report if the record ended up unchanged. Applied becomes

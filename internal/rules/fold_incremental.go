@@ -100,7 +100,7 @@ func (f *IncrementalFold) Add(
 	next = f.record()
 	step, _ := f.steps.find(changed.at)
 	_, atItsTime := f.foldInstant(f.recordBefore(step), changed)
-	effect := f.c.finishLate(r, next, f.events, &ev, watchedEvent{effect: atItsTime})
+	effect := f.c.finishLate(r, next, &ev, watchedEvent{effect: atItsTime})
 	return next, LateOutcome{Effect: effect, Keep: true, ReplayOf: -1}, true
 }
 

@@ -35,7 +35,7 @@ const (
 const (
 	costScanned    = 1
 	costLoaded     = 3
-	costFolded     = 6  // folding a Used, Retracted or blocking event, per name in its scope
+	costFolded     = 6  // folding a Used or blocking event, per name in its scope
 	costConsent    = 20 // folding any other event, per name in its scope
 	costHashed     = 8  // computing an event's id, to match it against retractions
 	costSummarized = 25
@@ -373,20 +373,29 @@ func (st *state) boundOrLength(key Key) int {
 
 // foldCost returns the cost of folding a history.
 func foldCost(history []storedEvent) int {
-	var folding, hashing int
+	var folding, retractions int
 	for i := range history {
 		ev := history[i].event
-		perName := costFolded
 		if ev.Kind == event.Retracted {
-			// Matching retractions hashes every event once, however many retractions there are.
-			hashing = costHashed * len(history)
-		} else if ev.Kind != event.Used && !ev.IsDenial() {
-			perName = costConsent
+			retractions++
+			continue
 		}
 
+		perName := costFolded
+		if ev.Kind != event.Used && !ev.IsDenial() {
+			perName = costConsent
+		}
 		scope := &ev.Scope
 		names := len(scope.Permissions) + len(scope.Purposes) + len(scope.Channels)
 		folding += perName * cmp.Or(names, 1) // an empty scope costs as much as one name
 	}
-	return folding + hashing
+	if retractions == 0 {
+		return folding
+	}
+
+	// Matching retractions hashes every event once. Each retraction saves folding its target, which
+	// is assumed to be an average event.
+	others := len(history) - retractions
+	effective := max(others-retractions, 0)
+	return costHashed*len(history) + folding*effective/max(others, 1)
 }

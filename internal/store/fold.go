@@ -16,6 +16,7 @@ type eventWriter struct {
 	tenant policy.Tenant // all names in the write are interned
 
 	incremental incrementalFolds
+	retractions map[Key]*retractionRun
 }
 
 // eventFold holds the state for folding one event into its subject.
@@ -38,7 +39,7 @@ type foldOutcome struct {
 	effect        event.Effect
 	keep          bool // store the event; false if it was dropped as a replay or as erased
 	fromSummary   bool // folded from the history's cached summary, without a full refold
-	isIncremental bool // folded by incrementalFolds, without a full refold
+	isIncremental bool // folded by incrementalFolds or as part of a retractionRun
 }
 
 // fold sets an event's timestamp and folds it into its subject's record. If the history can't be
@@ -48,6 +49,9 @@ func (w *eventWriter) fold(f *eventFold) event.Effect {
 	key, ev := f.key, f.event()
 	s := txn.subject(key)
 
+	if run := w.retractions[key]; run != nil && !run.continuesWith(ev, s) {
+		delete(w.retractions, key)
+	}
 	w.prepareEvent(f, s)
 	foldCtx := txn.foldContext(key, s, tenant)
 
@@ -110,7 +114,7 @@ func (w *eventWriter) prepareEvent(f *eventFold, s *pendingSubject) {
 	}
 	dater.date(w.tenant.Names)
 
-	if ev.Kind == event.Retracted {
+	if ev.Kind == event.Retracted && w.retractions[f.key] == nil {
 		eraser{txn: txn, key: f.key, subject: s, policy: w.tenant.Policy}.finish()
 	}
 
@@ -145,11 +149,15 @@ func (w *eventWriter) foldIntoRecord(
 	if outcome := w.incremental.add(w.txn, f, s); outcome.isIncremental {
 		return outcome, w.txn.err
 	}
+
+	ev := f.event()
+	if ev.Kind == event.Retracted {
+		return w.foldRetraction(f, s, foldCtx)
+	}
 	if needsRefold {
 		return w.foldFromHistory(f, s, foldCtx)
 	}
 
-	ev := f.event()
 	needsHistory := rules.DependsOnHistory(ev, s.record) && !w.isPlainUse(f.key, s, ev)
 
 	// If this event moved stored replays to an earlier time, the history's summary has outdated
@@ -179,8 +187,7 @@ func (w *eventWriter) foldFromHistory(
 ) (foldOutcome, error) {
 	txn, ev := w.txn, f.event()
 
-	// Treat a retraction as out of order, because it cancels an earlier event.
-	isLate := ev.OccurredAt < s.record.Newest() || ev.Kind == event.Retracted
+	isLate := ev.OccurredAt < s.record.Newest()
 	if err := txn.loadToFold(f.key, s, isLate); err != nil {
 		return foldOutcome{}, err
 	}
@@ -250,6 +257,9 @@ func (w *eventWriter) removeErased(
 			erasure.storeSaleHashes(foldCtx, erasedBefore)
 		}
 		erasure.begin(erasedBefore)
+	case ev.Kind == event.Retracted:
+		// Retracting the retraction of an erasure reinstates the erasure.
+		w.eraseAfterRetraction(erasure)
 	case mayExtendErasure(ev, s.record):
 		erasure.extend()
 	}
@@ -260,9 +270,6 @@ func (w *eventWriter) removeErased(
 func mayExtendErasure(ev *event.Event, record rules.Record) bool {
 	switch ev.Kind {
 	case event.Erased:
-		return true
-	case event.Retracted:
-		// Retracting the retraction of an erasure reinstates the erasure.
 		return true
 	case event.AttributesSet:
 		// An attribute event dated before an erasure is kept if it holds a guardian's decision, the

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 )
@@ -62,11 +63,17 @@ func (folds incrementalFolds) add(txn *entryTxn, f *eventFold, s *pendingSubject
 		folds[f.key] = nil
 		return foldOutcome{}
 	}
+	return s.setIncremental(record, outcome, f, txn.now)
+}
 
+// setIncremental stores the result of a fold whose events are those of the loaded history.
+func (s *pendingSubject) setIncremental(
+	record rules.Record, outcome rules.LateOutcome, f *eventFold, now consent.Time,
+) foldOutcome {
 	s.record = record
 	s.summary = nil // the summary is now stale
 	if !outcome.Keep {
-		s.addRecordings(&s.history[outcome.ReplayOf], f.write.recordings(f.position, txn.now)...)
+		s.addRecordings(&s.history[outcome.ReplayOf], f.write.recordings(f.position, now)...)
 	}
 	return foldOutcome{effect: outcome.Effect, keep: outcome.Keep, isIncremental: true}
 }

@@ -3,6 +3,7 @@ package store
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/consentd/consentd/consent"
@@ -100,16 +101,21 @@ func (r *linkResolver) oldUnlinks() (unlinkedAt map[Key]consent.Time) {
 func (r *linkResolver) linkEventsWithRetractions() map[Key][]event.Event {
 	histories := map[Key][]event.Event{}
 	for i := range r.events {
-		key, ev := r.events[i].Key, &r.events[i].Event
-		if ev.Kind != event.Retracted {
-			continue
+		if key, ev := r.events[i].Key, &r.events[i].Event; ev.Kind == event.Retracted {
+			histories[key] = append(histories[key], *ev)
 		}
+	}
 
-		if histories[key] == nil {
-			r.txn.loadHistory(key, r.txn.subject(key))
-			histories[key] = linkEventsOf(r.txn, key)
-		}
-		histories[key] = append(histories[key], *ev)
+	// The fold needs these histories too, and reading them in one pass is faster.
+	isLoaded := func(key Key) bool { return r.txn.subject(key).loaded }
+	unread := slices.DeleteFunc(slices.SortedFunc(maps.Keys(histories), compareKeys), isLoaded)
+	if len(unread) > 1 {
+		r.txn.prefetchHistories(unread)
+	}
+
+	for key, retractions := range histories {
+		r.txn.loadHistory(key, r.txn.subject(key))
+		histories[key] = append(linkEventsOf(r.txn, key), retractions...)
 	}
 	return histories
 }
@@ -235,12 +241,14 @@ func (r *linkResolver) resolve(effects []event.Effect) {
 // time.
 func (r *linkResolver) subjectsOf(changed []*KeyedEvent) (subjects []Key, from consent.Time) {
 	from = event.MaxTime
+	hasRetracted := map[Key]bool{}
 	for _, keyed := range changed {
 		subjects = append(subjects, keyed.Key)
 		from = min(from, keyed.Event.OccurredAt)
 
 		// A retraction may also affect ids that the subject was previously linked to.
-		if keyed.Event.Kind == event.Retracted {
+		if keyed.Event.Kind == event.Retracted && !hasRetracted[keyed.Key] {
+			hasRetracted[keyed.Key] = true
 			from = event.MinTime
 			for _, earlier := range linkEventsOf(r.txn, keyed.Key) {
 				subjects = append(subjects, earlier.Linked...)

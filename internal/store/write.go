@@ -86,7 +86,13 @@ func (w pendingWrite) apply(txn *entryTxn) (_ []event.Effect, err error) {
 	}
 
 	// The write can't be rejected after this point.
-	writer := eventWriter{txn: txn, write: w, tenant: tenant, incremental: incrementalFolds{}}
+	writer := eventWriter{
+		txn:         txn,
+		write:       w,
+		tenant:      tenant,
+		incremental: incrementalFolds{},
+		retractions: map[Key]*retractionRun{},
+	}
 	effects := writer.foldEvents(links.exists)
 	if changesLinks {
 		links.resolve(effects)

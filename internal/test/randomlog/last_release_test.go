@@ -80,12 +80,33 @@ func applySparseLog(t *testing.T, seed uint64) (entries [][]byte, hash string) {
 		t.Error("Stats().Deleted = 0, want a log in which retention deletes ids")
 	}
 	l.Run(200)
+	for range 60 {
+		l.retractMany()
+	}
 
 	sum, err := s.StateHash()
 	if err := errors.Join(err, l.err, s.Close()); err != nil {
 		t.Fatal(err)
 	}
 	return l.entries, fmt.Sprintf("%x", sum)
+}
+
+// retractMany adds events to a history, and then retracts many of its events in one write. That
+// write also has a few other events.
+func (l *generator) retractMany() {
+	key := l.key()
+	for range 10 {
+		l.apply(l.Write(l.newOrRepeated(key)))
+	}
+
+	events := make([]store.KeyedEvent, 20)
+	for i := range events {
+		events[i] = l.retraction(key)
+		if l.oneIn(15) {
+			events[i] = l.newOrRepeated(key)
+		}
+	}
+	l.apply(l.Write(events...))
 }
 
 func eventFor(kind event.Kind, permissions ...string) event.Event {
