@@ -29,12 +29,9 @@ func (s *permissionService) supposedRecord(
 		return stored, err
 	}
 
-	for i := range supposed {
-		named := list[i].GetRetraction()
-		err := s.histories.resolveRetraction(ctx, tenant.Name, subject, named, &supposed[i])
-		if err != nil {
-			return nil, rpcerror.PrefixField(fmt.Sprintf("suppose[%d]", i), err)
-		}
+	err = s.histories.resolveRetractions(ctx, tenant.Name, "suppose", list, supposed)
+	if err != nil {
+		return nil, err
 	}
 
 	record, err := s.foldSupposed(ctx, tenant, subject, stored, supposed, now)
@@ -53,14 +50,14 @@ func (s *permissionService) supposedRecord(
 // events. It reads the history only for an event that needs it.
 func (s *permissionService) foldSupposed(
 	ctx context.Context, tenant *policy.Tenant, subject string, record rules.Record,
-	supposed []event.Event, now consent.Time,
+	supposed []event.SubjectEvent, now consent.Time,
 ) (rules.Record, error) {
 	// Add the names in the events' scopes to a temporary copy of the tenant's name table. If it is
 	// full, the fold fails closed: a blocking event applies to every permission, and a consent to
 	// none.
 	fold := rules.FoldContext{Tenant: tenant.Number, Names: tenant.Names, Index: record.Index()}
 	for i := range supposed {
-		if names, err := fold.Names.AddScope(supposed[i].Scope); err == nil {
+		if names, err := fold.Names.AddScope(supposed[i].Event.Scope); err == nil {
 			fold.Names = names
 		}
 	}
@@ -70,7 +67,7 @@ func (s *permissionService) foldSupposed(
 	var history []event.Event
 	hasRecorded := false
 	for i := range supposed {
-		ev := rules.CorrectClockSkew(supposed[i], record, fold.Names, now)
+		ev := rules.CorrectClockSkew(supposed[i].Event, record, fold.Names, now)
 		ev = rules.WithDormant(ev, tenant.Policy, record)
 		if !rules.DependsOnHistory(&ev, record) {
 			record, _ = rules.Fold(record, ev, fold)
@@ -99,13 +96,13 @@ func (s *permissionService) foldSupposed(
 // supposedEvents validates hypothetical events, and converts them.
 func supposedEvents(
 	list []*consentv1.Event, subject string, tenant *policy.Tenant, now consent.Time,
-) ([]event.Event, error) {
+) ([]event.SubjectEvent, error) {
 	if n := len(list); n > maxSupposed {
 		return nil, rpcerror.Invalid("suppose", "too many events: got %d, limit is %d",
 			n, maxSupposed)
 	}
 
-	events := make([]event.Event, 0, len(list))
+	events := make([]event.SubjectEvent, 0, len(list))
 	for i, sent := range list {
 		field := fmt.Sprintf("suppose[%d]", i)
 		ev, err := convert.Event(sent)
@@ -136,7 +133,7 @@ func supposedEvents(
 			return nil, rpcerror.PrefixField(field, err)
 		}
 
-		events = append(events, ev.Clamped(now))
+		events = append(events, event.SubjectEvent{Subject: subject, Event: ev.Clamped(now)})
 	}
 	return events, nil
 }

@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
@@ -52,30 +51,6 @@ func (h historyReader) eventsToFold(
 ) (events []event.Event, err error) {
 	err = h.eachEvent(ctx, t, subject, backend.HistoryPage{}, func(e *backend.RecordedEvent) {
 		events = append(events, e.ToFold())
-	})
-	return events, err
-}
-
-// eventsOfRevision returns the events of a subject that were recorded at a revision. It waits until
-// the local state has that revision.
-func (h historyReader) eventsOfRevision(
-	ctx context.Context, tenant, subject string, revision consent.Revision,
-) ([]backend.RecordedEvent, error) {
-	view, err := h.views.View(ctx, consent.Consistency{AtLeast: revision})
-	if err != nil {
-		return nil, err
-	}
-	t := view.Tenants[tenant]
-	if t == nil {
-		return nil, consent.ErrUnknownTenant
-	}
-
-	var events []backend.RecordedEvent
-	page := backend.HistoryPage{IncludeRetained: true}
-	err = h.eachEvent(ctx, t, subject, page, func(e *backend.RecordedEvent) {
-		if e.Index == revision.Index {
-			events = append(events, *e)
-		}
 	})
 	return events, err
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/binary"
+	"slices"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
@@ -56,9 +57,15 @@ func (s *recordService) ListEvents(
 	if err := s.logReads(ctx, tenant, subject); err != nil {
 		return nil, err
 	}
-	retractions, err := s.retractionsOf(ctx, tenant, subject, page, events)
-	if err != nil {
-		return nil, err
+
+	// Most histories fit on one page, which then shows that they have no retraction.
+	var retractions pageRetractions
+	isWhole := page.AfterTime == 0 && !more
+	isRetraction := func(e backend.RecordedEvent) bool { return e.Event.Kind == event.Retracted }
+	if !isWhole || slices.ContainsFunc(events, isRetraction) {
+		if retractions, err = s.retractionsOf(ctx, tenant, subject, page, events); err != nil {
+			return nil, err
+		}
 	}
 
 	response := &consentv1.ListEventsResponse{Revision: s.views.Token(view.Revision)}

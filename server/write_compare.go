@@ -16,36 +16,36 @@ import (
 // maxCompared is the maximum number of answers in a comparison.
 const maxCompared = 10_000
 
-// compare returns the decisions before and after a pending write. It returns nil on failure,
-// because a comparison must never prevent the write.
+// compare returns the decisions before and after a pending write, and the preview that they come
+// from. They are nil on failure, because a comparison must never prevent the write.
 func (s *recordService) compare(
 	ctx context.Context, target *writeTenant, write backend.Write, r *consentv1.WriteEventsRequest,
-) *consentv1.Comparison {
+) (*consentv1.Comparison, *backend.WriteResult) {
 	ctx, cancel := withSpareTime(ctx)
 	defer cancel()
 
 	if !target.newest && target.loadNewest(ctx) != nil {
-		return nil
+		return nil, nil
 	}
 	if view, err := s.views.View(ctx, consent.Consistency{}); err != nil || view.Bound == 0 {
-		return nil // checks are suspended, so the decisions are unknown
+		return nil, nil // checks are suspended, so the decisions are unknown
 	}
 
 	further, spellings, ok := comparedIDs(r, target.tenant)
 	if !ok {
-		return nil
+		return nil, nil
 	}
 	write.Compared = further
 	preview, err := s.Records.Preview(ctx, write)
 	if err != nil {
-		return nil
+		return nil, nil
 	}
 
 	var pol *policy.Policy
 	if target.tenant != nil {
 		pol = target.tenant.Policy
 	}
-	return protoComparison(&preview, pol, spellings)
+	return protoComparison(&preview, pol, spellings), &preview
 }
 
 // comparedIDs returns the normalized ids from r.Compared. It also maps every normalized id in the

@@ -2,6 +2,7 @@ package server
 
 import (
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -176,7 +177,7 @@ func TestInvalidRetractions(t *testing.T) {
 // by an older version, are distinguished by timestamp.
 func TestSameRevisionAndPosition(t *testing.T) {
 	at := consent.TimeOf(time.Now())
-	candidates := []backend.RecordedEvent{
+	candidates := []*backend.RecordedEvent{
 		{Event: event.Event{Kind: event.Withdrawn, OccurredAt: at - 2}, Index: 7},
 		{Event: event.Event{Kind: event.Suppressed, OccurredAt: at - 1}, Index: 7},
 		{Event: event.Event{Kind: event.Granted, OccurredAt: at}, Index: 7, RetainedUntil: at},
@@ -210,5 +211,34 @@ func TestRetractionsAreNotImported(t *testing.T) {
 	_, err := new(importSession).rowEvents(row, nil, consent.TimeOf(time.Now()))
 	if err == nil || !strings.Contains(err.Error(), "write them with WriteEvents") {
 		t.Errorf("rowEvents(retraction) = %v, want an error suggesting WriteEvents", err)
+	}
+}
+
+// TestRetractionsShareOneHistoryRead previews one retraction of an id, and then many.
+func TestRetractionsShareOneHistoryRead(t *testing.T) {
+	r := newRig(t)
+	for range 20 {
+		r.write(t, eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN))
+	}
+	var retractions []*consentv1.Event
+	for _, recorded := range r.history(t, anna, 0) {
+		retractions = append(retractions, retraction(anna, recorded))
+	}
+
+	var reads atomic.Int64
+	r.memory.failWith(func(call string) error {
+		if call == "History" {
+			reads.Add(1)
+		}
+		return nil
+	})
+	readsFor := func(events []*consentv1.Event) int64 {
+		request := &consentv1.WriteEventsRequest{Events: events, ValidateOnly: true}
+		must[*consentv1.WriteEventsResponse](t)(r.records.WriteEvents(background(t), request))
+		return reads.Swap(0)
+	}
+
+	if want, got := readsFor(retractions[:1]), readsFor(retractions); got != want {
+		t.Errorf("%d retractions read %d histories, want %d", len(retractions), got, want)
 	}
 }
