@@ -113,11 +113,16 @@ func ToLine(data any) ([]byte, error) { return encodeJSON(data, "") }
 
 func encodeJSON(data any, indent string) ([]byte, error) {
 	var text bytes.Buffer
-	encoder := json.NewEncoder(&text)
-	encoder.SetEscapeHTML(false)
+	encoder := newEncoder(&text)
 	encoder.SetIndent("", indent)
 	err := encoder.Encode(data)
 	return text.Bytes(), err
+}
+
+func newEncoder(to io.Writer) *json.Encoder {
+	encoder := json.NewEncoder(to)
+	encoder.SetEscapeHTML(false)
+	return encoder
 }
 
 // toYAML converts the output of ToJSON, which is valid YAML, to YAML's block style.
@@ -294,16 +299,18 @@ type Member = struct {
 // MarshalJSON writes the members in order.
 func (o Object) MarshalJSON() ([]byte, error) {
 	var text bytes.Buffer
+	encoder := newEncoder(&text)
+
 	text.WriteByte('{')
 	for i, m := range o {
 		if i > 0 {
 			text.WriteByte(',')
 		}
-		value, err := ToLine(m.Value)
-		if err != nil {
+		text.Write(strconv.AppendQuote(text.AvailableBuffer(), m.Name))
+		text.WriteByte(':')
+		if err := encoder.Encode(m.Value); err != nil {
 			return nil, err
 		}
-		fmt.Fprintf(&text, "%q:%s", m.Name, value)
 	}
 	text.WriteByte('}')
 	return text.Bytes(), nil

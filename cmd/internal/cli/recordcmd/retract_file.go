@@ -3,16 +3,13 @@ package recordcmd
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/subjectid"
-	"github.com/consentd/consentd/internal/api/answerdiff"
 	"github.com/consentd/consentd/internal/lib/wording"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -24,14 +21,8 @@ import (
 //     and whether it is already retracted, so a rerun needs no saved state.
 //  2. It previews the retractions of each group of linked ids.
 //  3. It retracts each group's events in one atomic write.
-
-// maxHistoryReads limits the events that a write makes the server read: each retraction reads its
-// id's whole history. The server would reject a larger write, but only after seconds.
-const maxHistoryReads = 50_000
-
-// errTooLarge is returned for retractions that don't fit in one write. For a single retraction, it
-// means that the id's history is too long.
-var errTooLarge = errors.New("too many retractions for one write")
+//
+// Small groups share a request: see retract_requests.go.
 
 // fileRetraction retracts the events in the file of --events.
 type fileRetraction struct {
@@ -48,6 +39,7 @@ type target struct {
 	events []targetEvent
 
 	historyLength int
+	readsPerEvent int            // a retraction's share of maxHistoryReads
 	links         []string       // the links in the history that aren't retracted yet
 	blockedAt     []consent.Time // the times of the blocking events, including those of linked ids
 }
@@ -81,6 +73,8 @@ type targetEvent struct {
 
 // retractFile runs record retract --events.
 func retractFile(ctx context.Context, c *cli.Context, f *retractFlags) error {
+	defer cli.SetMinHeap(cli.MinHeapGrowth)()
+
 	template, err := f.newRetraction()
 	if err != nil {
 		return err
@@ -166,58 +160,15 @@ func (r *fileRetraction) plan(
 
 	var pending []*target
 	for _, t := range targets {
+		// Undo retractions in reverse order, so that blocking events come back first: see halves.
+		if t.events[0].kind == consentv1.EventKind_EVENT_KIND_RETRACTED {
+			slices.Reverse(t.events)
+		}
 		pending = append(pending, t.where(func(e targetEvent) bool { return !e.isRetracted })...)
 	}
 
 	groups, err = r.previewAll(ctx, groupBy(pending, possibleLinks), summary)
 	return targets, groups, err
-}
-
-// previewAll adds the effect of the groups to the summary, and returns the groups to write. A group
-// that can't be compared is divided into its directly linked ids, which are previewed again.
-func (r *fileRetraction) previewAll(
-	ctx context.Context, groups [][]*target, summary *retractSummary,
-) (previewed [][]*target, _ error) {
-	previews := newPass(r.cli, "comparing answers", len(groups))
-	defer previews.Clear()
-
-	var counting sync.Mutex
-	var divided [][]*target
-	err := previews.run(ctx, len(groups), func(ctx context.Context, i int) error {
-		group := groups[i]
-		parts := groupBy(group, directLinks)
-		response, err := r.send(ctx, group, true)
-		if errors.Is(err, errTooLarge) && len(parts) == 1 {
-			if group, err = r.skipLongHistories(ctx, group); err != nil || len(group) == 0 {
-				return err
-			}
-
-			// Each preview starts from the current state, so only the first write can be previewed.
-			// It has the whole effect if only the copies of links are left for later.
-			originals, _ := splitCopies(group)
-			response, err = r.send(ctx, originals, true)
-		}
-		if err != nil && !errors.Is(err, errTooLarge) {
-			return err
-		}
-
-		counting.Lock()
-		defer counting.Unlock()
-		if response.GetComparison() == nil && len(parts) > 1 {
-			divided = append(divided, parts...)
-		} else {
-			previewed = append(previewed, group)
-			summary.addPreview(len(group), response.GetComparison())
-		}
-		return nil
-	})
-	if err != nil || len(divided) == 0 {
-		return previewed, err
-	}
-
-	summary.Incomplete = true
-	divided, err = r.previewAll(ctx, divided, summary)
-	return append(previewed, divided...), err
 }
 
 // lookUpAll finds every line's event. The error names the file's first unknown event.
@@ -267,7 +218,7 @@ func lookUp(of linesOfID, history []*consentv1.RecordedEvent) (_ *target, unknow
 		unmatched[line.eventRef] = line
 	}
 
-	t := &target{id: of.id, historyLength: len(history)}
+	t := &target{id: of.id, historyLength: len(history), readsPerEvent: len(history)}
 	for _, recorded := range history {
 		ref := refOf(recorded)
 		line, isListed := unmatched[ref]
@@ -392,150 +343,4 @@ func groupBy(targets []*target, edgesOf func(*target) []edge) (groups [][]*targe
 func normalizedID(id string) string {
 	normalized, _ := subjectid.Normalize(withoutPadding(id), false) // the server accepted it
 	return normalized
-}
-
-// writeGroups writes the retractions of all groups.
-func (r *fileRetraction) writeGroups(ctx context.Context, groups [][]*target) error {
-	writes := newPass(r.cli, "retracting", len(groups))
-	defer writes.Clear()
-
-	return writes.run(ctx, len(groups), func(ctx context.Context, i int) error {
-		return r.write(ctx, groups[i])
-	})
-}
-
-// skipLongHistories returns the group without the ids whose histories are too long. One retraction
-// shows whether an id's history is too long for any.
-func (r *fileRetraction) skipLongHistories(
-	ctx context.Context, group []*target,
-) (rest []*target, _ error) {
-	for _, t := range group {
-		switch _, err := r.send(ctx, t.only(t.events[:1]), true); {
-		case err == nil:
-			rest = append(rest, t)
-		case errors.Is(err, errTooLarge):
-			r.skipped.add(t)
-		default:
-			return nil, err
-		}
-	}
-	return rest, nil
-}
-
-// write retracts the events of a group, in one write if they fit. After an id's first skipped
-// event, its blocking events stay too, so that they still override its remaining wrong consents.
-func (r *fileRetraction) write(ctx context.Context, group []*target) error {
-	if group = r.skipped.filter(group); len(group) == 0 {
-		return nil
-	}
-	if _, err := r.send(ctx, group, false); !errors.Is(err, errTooLarge) {
-		return err
-	}
-
-	if isIndivisible := len(group) == 1 && len(group[0].events) == 1; isIndivisible {
-		r.skipped.add(group[0])
-		return nil
-	}
-
-	first, second := splitCopies(group)
-	if len(second) == 0 {
-		first, second = halves(group)
-	}
-	if err := r.write(ctx, first); err != nil {
-		return err
-	}
-	return r.write(ctx, second)
-}
-
-// splitCopies keeps each link only under the id with the shortest history, and returns its copies
-// under the other ids separately. A link ends when one id has retracted it, so retracting the
-// copies afterwards changes no answer.
-func splitCopies(group []*target) (originals, copies []*target) {
-	byLength := func(a, b *target) int { return cmp.Compare(a.historyLength, b.historyLength) }
-	owners := map[eventKey]*target{}
-	for _, t := range slices.SortedStableFunc(slices.Values(group), byLength) {
-		var own, copied []targetEvent
-		for _, event := range t.events {
-			key := keyOf(t, event)
-			owners[key] = cmp.Or(owners[key], t)
-			if event.link != "" && owners[key] != t {
-				copied = append(copied, event)
-			} else {
-				own = append(own, event)
-			}
-		}
-		originals = append(originals, t.only(own)...)
-		copies = append(copies, t.only(copied)...)
-	}
-	return originals, copies
-}
-
-// halves splits a group between its ids, or a single id between its events. Blocking events come
-// last, so that they still override the id's wrong consents between the writes.
-func halves(group []*target) (first, second []*target) {
-	if n := len(group); n > 1 {
-		return group[:n/2], group[n/2:]
-	}
-
-	var others, blocking []targetEvent
-	for _, event := range group[0].events {
-		if event.isBlocking {
-			blocking = append(blocking, event)
-		} else {
-			others = append(others, event)
-		}
-	}
-
-	events := slices.Concat(others, blocking)
-	middle := len(events) / 2
-	return group[0].only(events[:middle]), group[0].only(events[middle:])
-}
-
-// send writes or previews the retractions of a group in one request. The SDK retries it during a
-// failover or an overload. send returns errTooLarge if the retractions don't fit.
-func (r *fileRetraction) send(
-	ctx context.Context, group []*target, isPreview bool,
-) (*consentv1.WriteEventsResponse, error) {
-	reads := 0
-	for _, t := range group {
-		reads += len(t.events) * t.historyLength
-	}
-	events := r.retractions(group)
-	isDivisible := len(events) > 1
-	if isDivisible && (len(events) > maxWriteEvents || reads > maxHistoryReads) {
-		return nil, errTooLarge
-	}
-
-	response, err := r.server.Write(ctx, &consentv1.WriteEventsRequest{
-		Events:       events,
-		ValidateOnly: isPreview,
-		Compare:      isPreview,
-	})
-	if errors.Is(err, consent.ErrLongHistory) {
-		return nil, errTooLarge
-	}
-	if err != nil {
-		return nil, lineError(r.cli, r.file, group[0].events[0].number, err)
-	}
-	return response, answerdiff.RequireAllChecks(response.GetComparison())
-}
-
-// retractions returns a retraction for each event of a group.
-func (r *fileRetraction) retractions(group []*target) (events []*consentv1.Event) {
-	for _, t := range group {
-		for _, event := range t.events {
-			events = append(events, &consentv1.Event{
-				Subject: t.id,
-				Kind:    consentv1.EventKind_EVENT_KIND_RETRACTED,
-				Retraction: &consentv1.Retraction{
-					Revision:        event.revision.String(),
-					Position:        new(event.position),
-					EventOccurredAt: timestamppb.New(event.occurredAt.Std()),
-					Reason:          r.template.GetReason(),
-					Author:          r.template.GetAuthor(),
-				},
-			})
-		}
-	}
-	return events
 }

@@ -142,7 +142,7 @@ func TestRejectedPreviewChangesNothing(t *testing.T) {
 	s.write(grantOf("anna"), grantOf("ben"), grantOf("ben"))
 	proxy := s.proxy(func(_ context.Context, request any) error {
 		write, _ := request.(*consentv1.WriteEventsRequest)
-		if write != nil && write.GetEvents()[0].GetSubject() == "ben" {
+		if hasEventOf(write.GetEvents(), "ben") {
 			return clitest.StatusError(t, codes.FailedPrecondition, "TOO_MANY_LINKS", "too many")
 		}
 		return nil
@@ -151,6 +151,41 @@ func TestRejectedPreviewChangesNothing(t *testing.T) {
 	got := clitest.Ask(t, proxy, s.retractArgs(s.list("", "anna", "ben"), "--yes")...)
 	wantResult(t, got, cli.ExitFailed, "nothing was written", "wrong.ndjson:2: too many")
 	s.wantRetractions(0, "anna", "ben")
+}
+
+func hasEventOf(events []*consentv1.Event, id string) bool {
+	isOfID := func(e *consentv1.Event) bool { return e.GetSubject() == id }
+	return slices.ContainsFunc(events, isOfID)
+}
+
+// TestRejectedWritesSpareOtherIDs rejects two ids of a batch after their preview has succeeded.
+func TestRejectedWritesSpareOtherIDs(t *testing.T) {
+	t.Parallel()
+	s := newBulkShop(t)
+	ids := []string{"anna", "ben", "carla", "dora", "emil"}
+	s.writeEach(ids, grantOf)
+	wrong := s.list("", ids...)
+	proxy := s.proxy(func(_ context.Context, request any) error {
+		switch events := writtenEvents(request); {
+		case hasEventOf(events, "ben"):
+			return clitest.StatusError(t, codes.FailedPrecondition, "TOO_MANY_LINKS", "too many")
+		case hasEventOf(events, "dora"):
+			return clitest.StatusError(t, codes.InvalidArgument, "INVALID_ARGUMENT", "not found")
+		default:
+			return nil
+		}
+	})
+
+	got := clitest.Ask(t, proxy, s.retractArgs(wrong, "--yes")...)
+	wantResult(t, got, cli.ExitFailed, "the retraction is incomplete", "wrong.ndjson:2: too many",
+		"wrong.ndjson:4: not found")
+	s.wantRetractions(3, "anna", "carla", "emil")
+	s.wantRetractions(0, "ben", "dora")
+
+	wantSummary(t, s.summary(wrong, "--yes"), retractSummary{
+		Events: 2, IDs: 2, Kinds: map[string]int{"GRANTED": 2},
+		AlreadyRetracted: 3, Denied: idsByPhone(2),
+	})
 }
 
 // TestErrorOfWholeFileNamesNoLine uses errors that no change to the file would fix.
@@ -366,7 +401,8 @@ func TestEventsWithSameRevisionAndPosition(t *testing.T) {
 	}
 }
 
-// TestRetractFileWritesPersonAtomically spreads a person's events over the file.
+// TestRetractFileWritesPersonAtomically spreads a person's events over the file, and makes the
+// command halve its batch.
 func TestRetractFileWritesPersonAtomically(t *testing.T) {
 	t.Parallel()
 	s := newBulkShop(t)
@@ -374,17 +410,41 @@ func TestRetractFileWritesPersonAtomically(t *testing.T) {
 	s.write(withdrawalOf("anna"))
 	wrong := s.list("GRANTED", "anna", "ben", "1001") + s.list("WITHDRAWN", "anna")
 
-	sizes := make(chan int, 4)
+	sizes := make(chan int, 8)
 	proxy := s.proxy(func(_ context.Context, request any) error {
-		if events := writtenEvents(request); events != nil {
+		events := writtenEvents(request)
+		if events != nil {
 			sizes <- len(events)
+		}
+		if len(events) == 4 {
+			return clitest.StatusError(t, codes.FailedPrecondition, "HISTORY_TOO_LONG", "long")
 		}
 		return nil
 	})
 	clitest.Must(t, proxy, s.retractArgs(wrong, "--yes")...)
 
-	if got := []int{<-sizes, <-sizes}; slices.Max(got) != 3 || slices.Min(got) != 1 {
-		t.Errorf("events per write = %v, want 3 and 1", got)
+	var got []int
+	for len(sizes) > 0 {
+		got = append(got, <-sizes)
+	}
+	if want := []int{4, 3, 1}; !slices.Equal(got, want) {
+		t.Errorf("events per write = %v, want %v", got, want)
+	}
+}
+
+func TestBatchesOf(t *testing.T) {
+	groupOf := func(events, historyLength int) []*target {
+		return []*target{{events: make([]targetEvent, events), historyLength: historyLength}}
+	}
+	small, long := groupOf(1, 1), groupOf(1, maxBatchReads)
+	groups := slices.Repeat([][]*target{small}, idsPerBatch+1)
+
+	var got []int
+	for _, b := range batchesOf(append(groups, long, small, groupOf(5, 5))) {
+		got = append(got, len(b))
+	}
+	if want := []int{idsPerBatch, 1, 1, 2}; !slices.Equal(got, want) {
+		t.Errorf("groups per batch = %v, want %v", got, want)
 	}
 }
 
@@ -394,22 +454,33 @@ func TestRetractManyEventsOfOneID(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	s := newBulkShop(t)
-	const grants = 240
+	const grants = maxEventsOfID
 	s.write(&consentv1.Event{
 		Subject: "anna", Kind: consentv1.EventKind_EVENT_KIND_RESTRICTED,
-		OccurredAt: timestamppb.New(time.Now().Add(-time.Hour)),
+		OccurredAt: timestamppb.New(time.Now().Add(-2 * time.Hour)),
 	})
-	s.writeEach(slices.Repeat([]string{"anna"}, grants), grantOf)
+	at := time.Now().Add(-time.Hour)
+	s.writeEach(slices.Repeat([]string{"anna"}, grants), func(id string) *consentv1.Event {
+		at = at.Add(time.Second)
+		grant := grantOf(id)
+		grant.OccurredAt = timestamppb.New(at)
+		return grant
+	})
 
+	var writes atomic.Int64
 	proxy := s.proxy(func(_ context.Context, request any) error {
 		if writtenEvents(request) != nil {
+			writes.Add(1)
 			s.wantAllowed("anna", false)
 		}
 		return nil
 	})
-	got := clitest.Ask(t, proxy, s.retractArgs(s.list("", "anna"), "--yes")...)
+	got := clitest.Ask(t, proxy, s.retractArgs(s.list("", "anna"), "--yes", "--timeout", "2m")...)
 	wantResult(t, got, cli.ExitDone, "more answers may change")
 	s.wantRetractions(grants+1, "anna")
+	if got := writes.Load(); got != 2 {
+		t.Errorf("the command made %d writes, want 2", got)
+	}
 }
 
 // TestRetractFileRetriesOverload rejects every third call of both commands.
@@ -436,15 +507,15 @@ func TestRetractFileAfterKill(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	s := newBulkShop(t)
-	ids := numberedIDs(200)
-	half := len(ids) / 2
+	const half = maxBatchReads / 3 // one batch of ids with two events
+	ids := numberedIDs(2 * half)
 	s.writeEach(ids, grantOf)
 	s.writeEach(ids, withdrawalOf)
 	wrong := s.list("WITHDRAWN", ids...)
 
 	var writes atomic.Int64
 	proxy := s.proxy(func(ctx context.Context, request any) error {
-		if writtenEvents(request) != nil && writes.Add(1) > int64(half) {
+		if writtenEvents(request) != nil && writes.Add(1) > 1 {
 			<-ctx.Done()
 		}
 		return ctx.Err()

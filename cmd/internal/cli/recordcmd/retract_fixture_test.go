@@ -20,6 +20,9 @@ import (
 // byPhone needs a consent, but no double opt-in.
 const byPhone = "newsletter/phone"
 
+// idsPerBatch is the size of a batch of ids that have one event each.
+const idsPerBatch = maxBatchReads / 2
+
 // listedEvent holds the fields of an events file that tests filter by.
 type listedEvent struct {
 	Subject, Stamp string

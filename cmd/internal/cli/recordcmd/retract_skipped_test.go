@@ -24,8 +24,7 @@ func (s *bulkShop) limitRetractions(id string, n int64) (addr string) {
 	var written atomic.Int64
 	return s.proxy(func(_ context.Context, request any) error {
 		write, _ := request.(*consentv1.WriteEventsRequest)
-		isOfID := func(e *consentv1.Event) bool { return e.GetSubject() == id }
-		if !slices.ContainsFunc(write.GetEvents(), isOfID) {
+		if !hasEventOf(write.GetEvents(), id) {
 			return nil
 		}
 

@@ -81,7 +81,9 @@ func TestProgressOfManyIDs(t *testing.T) {
 	t.Parallel()
 	s := newBulkShop(t)
 	ids := numberedIDs(concurrentCalls + 1)
-	s.writeEach(ids, grantOf)
+	for range 10 { // an id with ten events fills a batch
+		s.writeEach(ids, grantOf)
+	}
 	slow := s.proxy(func(context.Context, any) error {
 		time.Sleep(250 * time.Millisecond) // longer than the interval of cli.Progress
 		return nil

@@ -71,6 +71,8 @@ type listedID struct {
 // listHistories prints one line of JSON for each event of the ids in --ids. As in an export,
 // invalid rows are reported and skipped, and the command then fails.
 func listHistories(ctx context.Context, c *cli.Context, f *historyFlags) error {
+	defer cli.SetMinHeap(cli.MinHeapGrowth)()
+
 	list, err := f.readIDs(c)
 	if err != nil {
 		return err
