@@ -454,7 +454,7 @@ func TestRetractManyEventsOfOneID(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	s := newBulkShop(t)
-	const grants = maxEventsOfID
+	const grants = maxWriteEvents
 	s.write(&consentv1.Event{
 		Subject: "anna", Kind: consentv1.EventKind_EVENT_KIND_RESTRICTED,
 		OccurredAt: timestamppb.New(time.Now().Add(-2 * time.Hour)),

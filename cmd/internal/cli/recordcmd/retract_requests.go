@@ -26,8 +26,6 @@ const (
 	// maxHistoryReads limits the events that the server may fold for a single group. At worst, each
 	// retraction refolds its id's whole history: see raiseLimit.
 	maxHistoryReads = 50_000
-	// maxEventsOfID replaces maxWriteEvents for a single id, because each write reads its history.
-	maxEventsOfID = 2_500
 )
 
 // errTooLarge is returned for retractions that don't fit in one write. For a single retraction, it
@@ -176,7 +174,7 @@ func (p *previewPass) previewGroup(ctx context.Context, group []*target) error {
 // steps, because a server of 0.12.0 would time out before it rejects a much larger one.
 func (r *fileRetraction) raiseLimit(ctx context.Context, t *target) {
 	const growth = 8
-	wanted := min(len(t.events), maxEventsOfID)
+	wanted := min(len(t.events), maxWriteEvents)
 
 	for fitting := max(maxHistoryReads/t.readsPerEvent, 1); fitting < wanted; {
 		fitting = min(growth*fitting, wanted)
@@ -333,14 +331,9 @@ func (r *fileRetraction) send(
 	for _, t := range group {
 		reads += len(t.events) * t.readsPerEvent
 	}
-	maxEvents := maxWriteEvents
-	if len(group) == 1 {
-		maxEvents = maxEventsOfID
-	}
-
 	events := r.retractions(group)
 	isDivisible := len(events) > 1
-	if isDivisible && (len(events) > maxEvents || reads > maxHistoryReads) {
+	if isDivisible && (len(events) > maxWriteEvents || reads > maxHistoryReads) {
 		return nil, errTooLarge
 	}
 
