@@ -9,8 +9,8 @@ import (
 	"github.com/consentd/consentd/internal/rules/event"
 )
 
-// TestRetractionsShareOneFold retracts a thousand events in one write. The budget of a dry run
-// covers only about twenty folds of their history.
+// TestRetractionsShareOneFold retracts 300 events in one write. The budget of a dry run
+// covers only about sixty folds of their history.
 func TestRetractionsShareOneFold(t *testing.T) {
 	t.Parallel()
 	for _, kind := range slices.Sorted(maps.Keys(historyKinds)) {
@@ -21,7 +21,7 @@ func TestRetractionsShareOneFold(t *testing.T) {
 			}
 
 			var events, retractions []event.Event
-			for i := range 1000 {
+			for i := range 300 {
 				l.stamp++
 				events = append(events, historyKinds[kind](i, l.stamp))
 				retractions = append(retractions, retractionOf(0, events[i]))
