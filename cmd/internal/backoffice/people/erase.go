@@ -24,12 +24,9 @@ type Receipt struct {
 	// Erased counts the removed events by kind, such as GRANTED.
 	Erased map[string]int `json:"erased"`
 	Kept   []Kept         `json:"kept"`
-	// LinkedIDs is the number of linked ids that weren't part of this erasure. Their data remains
-	// unless it was erased separately.
-	LinkedIDs int `json:"linked_ids"`
 	// MayHaveOtherIDs is true if a link names an id that wasn't part of this erasure. That id's
 	// data remains unless it was erased separately.
-	MayHaveOtherIDs bool `json:"may_have_other_ids"`
+	MayHaveOtherIDs bool `json:"linked_ids"`
 	// AgeErased is true if the erasure removed a minor's birth date. The person is treated as an
 	// adult if they consent again.
 	AgeErased bool `json:"age_erased,omitzero"`
@@ -116,11 +113,6 @@ func (t *Tenant) receipts(
 		return nil, err
 	}
 
-	histories := make([][]*consentv1.RecordedEvent, len(after))
-	for i := range after {
-		histories[i] = after[i].events
-	}
-
 	subjects := make([]Subject, len(after))
 	for i, erasure := range r.GetEvents() {
 		subjects[i] = Subject{ID: erasure.GetSubject(), Events: after[i].events}
@@ -134,7 +126,6 @@ func (t *Tenant) receipts(
 			Subject:         erasure.GetSubject(),
 			Erased:          map[string]int{},
 			Kept:            []Kept{},
-			LinkedIDs:       otherIDs(histories, linksOf(histories[i])),
 			MayHaveOtherIDs: links.leadsOutside(erasure.GetSubject()),
 			AgeErased:       isChild(before[i].facts, now) && !isChild(after[i].facts, now),
 		}

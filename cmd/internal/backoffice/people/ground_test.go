@@ -142,6 +142,16 @@ func TestDayWithoutTime(t *testing.T) {
 				t.Errorf("DecisionReport() = %q with a withdrawal on %q, want %q and %q",
 					text.Answer, shown, tt.answer, tt.shown)
 			}
+
+			var letter strings.Builder
+			if err := report.Letter(&letter, Letter{Language: "de", Zone: berlin}); err != nil {
+				t.Fatal(err)
+			}
+			const unclear = "Unklar.</strong> Ein Eintrag vom selben Tag (Widerruf) hat keine"
+			if got := letter.String(); strings.Contains(got, "23:59") ||
+				strings.Contains(got, unclear) != (tt.answer == "Unclear") {
+				t.Errorf("Letter(de) = %s, want the answer %s and no 23:59", got, tt.answer)
+			}
 		})
 	}
 }
