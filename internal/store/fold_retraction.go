@@ -35,6 +35,7 @@ func (w *eventWriter) foldRetraction(
 		}
 		txn.loadSkippedRepeats(f.key, s, ev, foldCtx)
 
+		foldCtx.StoredTime = memoized(foldCtx.StoredTime)
 		run = &retractionRun{fold: rules.NewRetractionFold(txn.plainEvents(s.history), foldCtx)}
 		w.retractions[f.key] = run
 	}
@@ -45,6 +46,20 @@ func (w *eventWriter) foldRetraction(
 		txn.budget.refolded += run.fold.Refolded() - refoldedBefore
 	}
 	return s.setIncremental(record, outcome, f, txn.now), txn.checkBudget()
+}
+
+// memoized returns a storedTime that reads each key from the ledger only once. A run refolds some
+// events many times, and the stored times don't change meanwhile.
+func memoized(storedTime func(rules.LookupKey) consent.Time) func(rules.LookupKey) consent.Time {
+	known := map[rules.LookupKey]consent.Time{}
+	return func(key rules.LookupKey) consent.Time {
+		at, isKnown := known[key]
+		if !isKnown {
+			at = storedTime(key)
+			known[key] = at
+		}
+		return at
+	}
 }
 
 // eraseAfterRetraction removes the events that the subject's erasure covers, unless an earlier
