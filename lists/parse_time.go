@@ -96,7 +96,7 @@ func ParseTime(text string, zone *time.Location) (TimeRange, error) {
 // timeColumn parses the timestamps in a column.
 type timeColumn struct {
 	*dates.Column
-	zone *time.Location // default time zone; nil means unknown
+	fallback *time.Location // the list's time zone, used if the column states none; nil if unknown
 }
 
 // errNoTimes is returned when a time is read from a non-timestamp column (a nil timeColumn).
@@ -117,7 +117,7 @@ func (c *timeColumn) read(cell string) (interval, error) {
 	if err != nil {
 		return interval{}, timeError(text, err)
 	}
-	at := read.Range(c.zone)
+	at := read.Range(cmp.Or(c.Zone, c.fallback))
 	if !isRecordable(at.Earliest) {
 		return interval{}, rowError(reasonUnreadableTime, "%s is outside the years 1970 to 2248",
 			quoteValue(text))

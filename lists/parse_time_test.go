@@ -171,3 +171,29 @@ func TestAmbiguousFlagSuggestsISO(t *testing.T) {
 	_, err := ParseTime("03/04/2026", nil)
 	hasText(t, "ParseTime", err, "YYYY-MM-DD")
 }
+
+// TestZoneInColumnName checks that the zone in a column's name overrides Options.Zone.
+func TestZoneInColumnName(t *testing.T) {
+	for _, tt := range []struct{ column, zone, want string }{
+		{"unsubscribed_at_utc", "UTC", "10:00:00"},
+		{"unsubscribed_at (UTC)", "UTC", "10:00:00"},
+		{"Unsubscribed At GMT", "UTC", "10:00:00"},
+		{"unsubscribed_at (GMT-5)", "UTC-5", "15:00:00"},
+	} {
+		list := "email,status," + tt.column + "\na@example.org,unsubscribed,2024-06-10 10:00:00\n"
+		mapped := map[string]string{"subject": "email", "withdrawn_at": tt.column}
+
+		for _, zone := range []*time.Location{nil, time.FixedZone("CEST", 2*60*60)} {
+			for _, o := range []Options{
+				{Permission: "newsletter/email", Zone: zone, Format: Auto},
+				{Permission: "newsletter/email", Zone: zone, Format: CSV, Columns: mapped},
+			} {
+				r := openList(t, o, writeList(t, "list.csv", list))
+				schema := r.Schemas()[0]
+				equal(t, tt.column+": zone", schema.Zone, tt.zone)
+				equal(t, tt.column+": lacks a zone", schema.LacksZone, false)
+				hasText(t, tt.column, formatRow(readAll(t, r)[0]), "withdrawn 2024-06-10T"+tt.want)
+			}
+		}
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/consentd/consentd/internal/lib/textfile"
 )
@@ -16,6 +17,7 @@ import (
 // column is a column that the layout names.
 type column struct {
 	name, flag string
+	zone       *time.Location // the zone that the name states, or else the layout's; nil if unknown
 	// isSeen is set once the column appears in any file. JSON Lines files have no header, and
 	// BigQuery omits null fields, so a misspelled name can be detected only after the last row.
 	isSeen bool

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/lib/dates"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
 )
@@ -64,7 +66,6 @@ func newRowParser(l *Layout, pol *policy.Policy) *rowParser {
 		layout:   l,
 		policy:   pol,
 		purposes: map[string][]int{},
-		times:    timeParser{zone: l.Zone},
 	}
 
 	p.addColumn(l.ID, "--id")
@@ -97,7 +98,8 @@ func (p *rowParser) addColumn(name, flag string) (index int) {
 	if name == "" {
 		return noColumn
 	}
-	p.columns = append(p.columns, column{name: name, flag: flag})
+	zone := cmp.Or(dates.ZoneInName(name), p.layout.Zone)
+	p.columns = append(p.columns, column{name: name, flag: flag, zone: zone})
 	return len(p.columns) - 1
 }
 
@@ -127,6 +129,14 @@ func cellAt(cells []string, index int) string {
 		return ""
 	}
 	return strings.TrimSpace(cells[index])
+}
+
+// timeCell returns the cell at index, and the time zone of its column.
+func (p *rowParser) timeCell(cells []string, index int) (string, *time.Location) {
+	if index == noColumn {
+		return "", nil
+	}
+	return cellAt(cells, index), p.columns[index].zone
 }
 
 // withColumn annotates a problem with its column's name.
@@ -229,7 +239,7 @@ func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []int) *problem {
 		return nil
 	}
 
-	at, found := p.times.parse(cellAt(cells, p.time))
+	at, found := p.times.parse(p.timeCell(cells, p.time))
 	if found != nil {
 		return p.withColumn(p.time, found)
 	}
@@ -250,7 +260,7 @@ func (p *rowParser) parseAnswers(r *row, cells []string, ofRow []int) *problem {
 
 // parseGrant reads the time of the consent in a table without answer columns.
 func (p *rowParser) parseGrant(r *row, cells []string, ofRow []int) *problem {
-	at, found := p.times.parse(cellAt(cells, p.grantedAt))
+	at, found := p.times.parse(p.timeCell(cells, p.grantedAt))
 	switch {
 	case found != nil:
 		return p.withColumn(p.grantedAt, found)
@@ -267,7 +277,7 @@ func (p *rowParser) parseGrant(r *row, cells []string, ofRow []int) *problem {
 // unanswered permissions, which a legitimate interest would allow for a deleted account.
 func (p *rowParser) parseRevocations(r *row, cells []string, ofRow []int) *problem {
 	for _, index := range p.revokedAt {
-		at, found := p.times.parse(cellAt(cells, index))
+		at, found := p.times.parse(p.timeCell(cells, index))
 		if found != nil {
 			return p.withColumn(index, found)
 		}
@@ -289,7 +299,7 @@ func (p *rowParser) parseRevocations(r *row, cells []string, ofRow []int) *probl
 
 // parseEnd reads the end of a consent. The server requires it to be after the consent's time.
 func (p *rowParser) parseEnd(granted *choice, cells []string) *problem {
-	end, found := p.times.parseAny(cellAt(cells, p.expiresAt))
+	end, found := parseAnyTime(p.timeCell(cells, p.expiresAt))
 	if found != nil {
 		return p.withColumn(p.expiresAt, found)
 	}

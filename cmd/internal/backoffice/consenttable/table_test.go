@@ -640,3 +640,16 @@ func FuzzTable(f *testing.F) {
 		}
 	})
 }
+
+// TestZoneInColumnName checks that the zone in a column's name overrides Layout.Zone.
+func TestZoneInColumnName(t *testing.T) {
+	for _, zone := range []*time.Location{nil, time.FixedZone("CEST", 2*60*60)} {
+		l := with(wideLayout(), func(l *Layout) { l.ChosenAt, l.Zone = "at_utc", zone })
+		events, err := readEvents(t, l, writeFiles(t, "id,ads,at_utc\n7,f,2024-06-10 10:00:00\n"))
+
+		want := []string{"7 withdrawn ads 2024-06-10 10:00:00"}
+		if diff := cmp.Diff(want, describe(events)); diff != "" {
+			t.Errorf("Read() in zone %v = %v, mismatch (-want +got):\n%s", zone, err, diff)
+		}
+	}
+}

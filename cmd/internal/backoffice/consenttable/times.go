@@ -20,8 +20,7 @@ func (i Interval) isZero() bool { return i.Earliest.IsZero() }
 
 // timeParser parses the times whose order of day and month is certain.
 type timeParser struct {
-	zone *time.Location
-	now  time.Time // cached clock reading, refreshed when a row is newer
+	now time.Time // cached clock reading, refreshed when a row is newer
 }
 
 var (
@@ -62,8 +61,8 @@ func parseWritten(cell string) (written dates.Time, isNever, isValid bool) {
 	return written, false, isPlaceholder || err == nil
 }
 
-// parseAny parses a time in the past or in the future.
-func (p *timeParser) parseAny(cell string) (Interval, *problem) {
+// parseAnyTime parses a time in the past or in the future. zone applies if the cell states none.
+func parseAnyTime(cell string, zone *time.Location) (Interval, *problem) {
 	written, isNever, isValid := parseWritten(cell)
 	switch {
 	case isNever:
@@ -86,21 +85,21 @@ func (p *timeParser) parseAny(cell string) (Interval, *problem) {
 			what:   "placeholder time " + quote(cell),
 			remedy: "export NULL or the real time instead",
 		}
-	case written.Zone == nil && p.zone == nil:
+	case written.Zone == nil && zone == nil:
 		return Interval{}, &problem{
 			what:   "no time zone in " + quote(cell),
 			remedy: "give the zone of the column, such as --timezone UTC",
 		}
 	}
 
-	at := written.Range(p.zone)
+	at := written.Range(zone)
 	return Interval{at.Earliest, at.Latest}, nil
 }
 
 // parse parses the time of an event. It rejects future times. The server would replace them with
 // the import time, so rerunning the import could override events recorded since the first run.
-func (p *timeParser) parse(cell string) (Interval, *problem) {
-	at, found := p.parseAny(cell)
+func (p *timeParser) parse(cell string, zone *time.Location) (Interval, *problem) {
+	at, found := parseAnyTime(cell, zone)
 	if at.Earliest.After(p.now) {
 		p.now = time.Now()
 	}
