@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
@@ -43,6 +44,47 @@ func fileNames(t *testing.T, dir string) (names []string) {
 	return names
 }
 
+// startBackups applies a policy, for which the first scheduled backup waits.
+func startBackups(t *testing.T, n *Node) {
+	t.Helper()
+	put := backend.PolicyPut{Tenant: "shop", RequestID: newRequestID(t), Document: testPolicy(t)}
+	if _, _, err := n.PutPolicy(t.Context(), put); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestScheduledBackupsAfterDataLoss checks that a cluster without its data hides no older backup
+// behind a newer file, and that a backup follows each restore.
+func TestScheduledBackupsAfterDataLoss(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		o := memoryOptions(t, vfs.NewMem())
+		file := makeBackup(t, o.PseudonymKeyFile, 3)
+		o.Backups = BackupSchedule{Dir: dir, Every: time.Hour, Keep: 5}
+		n := openNode(t, o)
+		wantBackups := func(after string, want int) {
+			t.Helper()
+			time.Sleep(2 * time.Minute)
+			synctest.Wait()
+			names, last := fileNames(t, dir), n.Stats().LastBackup
+			if len(names) != want || last.IsZero() != (want == 0) {
+				t.Fatalf("backups after %s = %q, the last at %s, want %d", after, names, last, want)
+			}
+		}
+
+		wantBackups("the start", 0)
+		mustWrite(t, n, withdrawal(t, "anna"))
+		wantBackups("an opt-out", 0)
+		restoreInto(t, n, false, file)
+		wantBackups("a restore", 1)
+		restoreInto(t, n, true, file)
+		wantBackups("a second restore", 2)
+		mustWrite(t, n, withdrawal(t, "bert"))
+		wantBackups("another opt-out", 2)
+	})
+}
+
 // TestScheduledBackupsInSharedDirectory checks that exactly one replica takes each backup, even
 // across leader changes and restarts.
 func TestScheduledBackupsInSharedDirectory(t *testing.T) {
@@ -54,6 +96,7 @@ func TestScheduledBackupsInSharedDirectory(t *testing.T) {
 		c := newCluster(t, 3, 0, func(o *Options) {
 			o.Backups = BackupSchedule{Dir: dir, Every: every, Keep: 100}
 		})
+		startBackups(t, c.node(c.leader()))
 		for range 3 {
 			time.Sleep(every + every/2)
 			leader := c.leader()
@@ -86,6 +129,7 @@ func TestScheduledBackupsInLocalDirectories(t *testing.T) {
 			}
 			o.Backups = BackupSchedule{Dir: dir, Every: time.Hour, Keep: 2}
 		})
+		startBackups(t, c.node(c.leader()))
 		for range 2 {
 			leader := c.leader()
 			testwait.For(t, "a backup of "+leader, func() bool {
@@ -107,7 +151,9 @@ func scheduledNode(t *testing.T, dir string, keep int, log io.Writer) *Node {
 	o := memoryOptions(t, vfs.NewMem())
 	o.Backups = BackupSchedule{Dir: dir, Every: time.Second, Keep: keep}
 	o.Logger = slog.New(slog.NewTextHandler(log, nil))
-	return openNode(t, o)
+	n := openNode(t, o)
+	startBackups(t, n)
+	return n
 }
 
 // TestOldBackupsAreDeleted checks that retention only counts and deletes complete backups of this
@@ -117,6 +163,7 @@ func TestOldBackupsAreDeleted(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		n := scheduledNode(t, dir, 3, io.Discard)
+		testwait.For(t, "a backup", func() bool { return !n.Stats().LastBackup.IsZero() })
 		time.Sleep(2500 * time.Millisecond)
 		prefix := "consentd-" + n.ClusterID()[:8] + "-"
 		own := fileNames(t, dir)
@@ -172,6 +219,7 @@ func TestBackupDirectoryAppears(t *testing.T) {
 		o.tuning.electionTimeout, o.tuning.promotionInterval = 10*time.Second, time.Minute
 		o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		n := openNode(t, o)
+		startBackups(t, n)
 		time.Sleep(10 * time.Minute)
 		synctest.Wait()
 		if lines := strings.Count(log.String(), "create the directory, or mount it"); lines != 4 {

@@ -17,7 +17,7 @@ import (
 )
 
 var errBackupKey = fmt.Errorf("%w: pseudonym key mismatch: restore the backup into a new cluster "+
-	"that uses the original key file", consent.ErrBackup)
+	"that has --pseudonym-key-file set to the original key", consent.ErrBackup)
 
 // storedBackup is a verified backup, spooled to local disk for a restore.
 type storedBackup struct {

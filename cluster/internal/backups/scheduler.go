@@ -1,6 +1,7 @@
 package backups
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/election"
 	"github.com/consentd/consentd/cluster/internal/membership/health"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/lib/pacer"
 )
 
@@ -27,6 +29,7 @@ const (
 	backupTimeFormat = "20060102T150405Z"
 
 	backupPoll     = time.Minute // the maximum interval between directory scans
+	policyPoll     = time.Second // the interval between scans while the first backup waits
 	maxBackupPause = time.Hour   // the maximum backoff after a failure
 
 	// maxBackupDoublings caps the backoff exponent to prevent overflow.
@@ -53,6 +56,9 @@ type Scheduler struct {
 	// isShortOfSpace is set when the backup volume fills up, and stays set until the configured
 	// number of backups fits again.
 	isShortOfSpace bool
+	// dataEpoch is the data's epoch at this replica's last backup, or else at its start. A restore
+	// begins a new epoch, which makes a backup due.
+	dataEpoch uint64
 
 	// hangTimer calls warnHang if a backup or directory scan makes no progress for a minute.
 	hangTimer *time.Timer
@@ -66,6 +72,8 @@ type Replica interface {
 	ClusterID() string
 	// ClusterTime returns the local time, clamped to the range of the voters' plausible clocks.
 	ClusterTime() time.Time
+	// Head returns the newest applied state.
+	Head() *backend.Head
 	// WriteBackup writes a backup with all writes that were acknowledged before the call.
 	WriteBackup(ctx context.Context, madeAt time.Time, w io.Writer) error
 	// NoteBackup is called after each complete backup.
@@ -178,7 +186,7 @@ func (s *Scheduler) Run(ctx context.Context) {
 }
 
 func (s *Scheduler) warnIfSameDisk() {
-	if isSameDisk(s.dir, s.dataDir) {
+	if IsSameDisk(s.dir, s.dataDir) {
 		s.log.Warn("backups are on the same disk as the data, and would be lost with it",
 			"directory", s.dir, "hint", "use another disk, or copy the backups elsewhere")
 	}
@@ -205,6 +213,9 @@ func backupRemedy(err error) string {
 func (s *Scheduler) check(
 	ctx context.Context, epoch *election.Epoch,
 ) (untilDue time.Duration, err error) {
+	head := s.replica.Head()
+	s.dataEpoch = cmp.Or(s.dataEpoch, head.Revision.Epoch)
+
 	part := filepath.Join(s.dir, s.prefix()+s.replica.ID()+partSuffix)
 	if epoch.Local() == nil {
 		s.warnings.End(shortageTopic) // only the leader updates this warning
@@ -219,8 +230,16 @@ func (s *Scheduler) check(
 	if err != nil {
 		return 0, err
 	}
+
+	// A new cluster without a policy may have lost its volumes. Its backup would be the newest file
+	// in the directory, and an operator would restore it instead of the lost cluster's.
+	if len(names) == 0 && !head.HasPolicy() {
+		return policyPoll, nil
+	}
+
 	now := s.replica.ClusterTime()
-	if wait := s.timeUntilDue(names, now); wait > 0 {
+	isRestored := head.Revision.Epoch != s.dataEpoch
+	if wait := s.timeUntilDue(names, now); wait > 0 && !isRestored {
 		return wait, nil
 	}
 	return s.backUp(ctx, epoch, now, part)
@@ -265,6 +284,7 @@ func (s *Scheduler) backUp(
 	case err != nil:
 		return 0, err
 	}
+	s.dataEpoch = info.Contents.Epoch
 	s.replica.NoteBackup(now)
 	s.log.Info("backup made", "file", path, "bytes", info.Bytes, "subjects", info.Contents.Subjects)
 
@@ -311,9 +331,9 @@ func (s *Scheduler) timeOf(name string) time.Time {
 	return at
 }
 
-// isSameDisk reports whether two directories are on the same file system. It returns false if that
+// IsSameDisk reports whether two directories are on the same file system. It returns false if that
 // can't be determined.
-func isSameDisk(a, b string) bool {
+func IsSameDisk(a, b string) bool {
 	first, firstErr := vfs.Default.Stat(a)
 	second, secondErr := vfs.Default.Stat(b)
 	if firstErr != nil || secondErr != nil {

@@ -44,10 +44,10 @@ func TestHangingBackup(t *testing.T) {
 }
 
 func TestIsSameDisk(t *testing.T) {
-	if dir := t.TempDir(); !isSameDisk(dir, filepath.Dir(dir)) {
-		t.Error("isSameDisk(dir, parent) = false, want true")
-	} else if runtime.GOOS == "linux" && isSameDisk(dir, "/proc") {
-		t.Error("isSameDisk(dir, /proc) = true, want false")
+	if dir := t.TempDir(); !IsSameDisk(dir, filepath.Dir(dir)) {
+		t.Error("IsSameDisk(dir, parent) = false, want true")
+	} else if runtime.GOOS == "linux" && IsSameDisk(dir, "/proc") {
+		t.Error("IsSameDisk(dir, /proc) = true, want false")
 	}
 }
 

@@ -35,6 +35,16 @@ type Head struct {
 	EverywhereWithin time.Duration
 }
 
+// HasPolicy reports whether any tenant has a policy. Opt-outs alone create a tenant without one.
+func (h *Head) HasPolicy() bool {
+	for _, tenant := range h.Tenants {
+		if tenant.Policy != nil {
+			return true
+		}
+	}
+	return false
+}
+
 // View is a Head with a freshness guarantee.
 type View struct {
 	*Head

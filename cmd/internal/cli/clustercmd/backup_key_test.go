@@ -73,6 +73,12 @@ func TestBackupWithTheKeyInTheDataDirectory(t *testing.T) {
 	if err := os.RemoveAll(data); err != nil {
 		t.Fatal(err)
 	}
+	got = clitest.Run(t, "serve", "--data-dir", data, "--policy", clitest.ShopPolicy,
+		"--listen", "127.0.0.1:0", "--ops-listen", "127.0.0.1:0")
+	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "may be lost") {
+		t.Fatalf("serve without the data and the link = %+v, want an error", got)
+	}
+
 	addr := "unix://" + filepath.Join(clitest.ShortDir(t), "s.sock")
 	clitest.Plain.Start(t, addr, "serve", "--listen", addr, "--ops-listen", "127.0.0.1:0",
 		"--data-dir", data, "--pseudonym-key-file", data+"-pseudonym.key").WaitReady(t)

@@ -351,7 +351,7 @@ func TestBackup(t *testing.T) {
 	if got := clitest.Run(
 		t, "cluster", "restore", file, "--replace", "--addr", otherCluster.Addr,
 	); got.Code != cli.ExitFailed ||
-		!strings.Contains(got.Stderr, "key") {
+		!strings.Contains(got.Stderr, "--pseudonym-key-file") {
 		t.Errorf("cluster restore with a different key = %+v, want a key mismatch error", got)
 	}
 }

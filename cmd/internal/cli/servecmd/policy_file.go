@@ -111,10 +111,8 @@ func (f *policyFile) skipIfEmpty(ctx context.Context) (isEmpty bool, err error) 
 	if err != nil {
 		return false, err
 	}
-	for _, tenant := range view.Tenants {
-		if tenant.Policy != nil {
-			return false, nil
-		}
+	if view.HasPolicy() {
+		return false, nil
 	}
 
 	f.log.Error("ignored --policy, because the cluster has a pseudonym key but no data: checks "+
