@@ -40,8 +40,9 @@ func repairHint(err error) (failure, advice string) {
 			"raise the limit (ulimit -n, or LimitNOFILE in systemd) and restart this replica; no " +
 				"acknowledged writes are lost"
 	case nodeerr.IsAny(err, syscall.EACCES, syscall.EPERM):
-		return "the data directory can't be used", "give the consentd user read and write access " +
-			"to all its files"
+		return "the data directory can't be used",
+			"run the command as the replica's user or as root. If the replica itself fails, give " +
+				"its user read and write access to all files in the directory"
 	case nodeerr.IsAny(err, syscall.EROFS):
 		return "the disk is read-only",
 			"it may be failing, so first back up its data with 'consentd cluster backup FILE " +
