@@ -166,7 +166,9 @@ func TestClusterOnOneMachine(t *testing.T) {
 until consentd cluster status 2>&1 | grep 'failures tolerated: *1'; do
 	kill -0 $! && [ $SECONDS -lt 120 ] || { cat n?.log; exit 1; }
 	sleep 0.2
-done`
+done
+` + local.Replace(pageBlocks(t, "docs/operating.md", "policy template")[0]) +
+		"consentd check anna analytics --fully-consistent"
 
 	if out, err := runScript(t, t.TempDir(), script, "CONSENTD_ADDR="+listen[0]); err != nil {
 		t.Errorf("cluster failed to bootstrap: %v\n%s", err, out)
