@@ -22,18 +22,20 @@ type listData struct {
 	Path, Name, Permission, At string
 	ByPhone                    bool // the permission is for phone calls
 	IsBought                   bool // at least one list in the upload was bought
+	IsAnswered                 bool // see upload.hasAnswers
 	Form                       listForm
 	Recorded                   []importData
 
 	*listResult
-	OptOuts, Bounces, Consents int // numbers of people with events to record
-	Read                       []readList
-	Sums                       map[string]int // row counts by class
-	Bar                        []barPart
-	Reasons                    []listReason
-	Rows                       []rejectedRow
-	Download                   string // file extension of the download; empty if there is none
-	AllowedRows                int    // number of rows in the allowed-rows download
+	OptOuts, Bounces int  // numbers of people with events to record
+	HasConsents      bool // there are consents to record
+	Read             []readList
+	Sums             map[string]int // row counts by class
+	Bar              []barPart
+	Reasons          []listReason
+	Rows             []rejectedRow
+	Download         string // file extension of the download; empty if there is none
+	AllowedRows      int    // number of rows in the allowed-rows download
 
 	Problem    string // why there is no result
 	File       string // the file that caused Problem, if there are several
@@ -49,6 +51,7 @@ func (r *request) describeCheck(c *listCheck) listData {
 		Name:       c.name,
 		Permission: words.Permission(c.options.Permission),
 		ByPhone:    c.isFor(event.KindPhone, event.KindAutocall),
+		IsAnswered: c.hasAnswers,
 		Form:       c.form(r.language),
 		Recorded:   r.recordedLists(c),
 		listResult: c.result,
@@ -63,7 +66,7 @@ func (r *request) describeCheck(c *listCheck) listData {
 		}
 		data.OptOuts = len(c.result.refusals)
 		data.Bounces = len(c.result.bounces)
-		data.Consents = len(c.result.consents)
+		data.HasConsents = c.result.hasConsents
 		data.At = words.Time(c.result.at)
 	}
 	return data
@@ -85,7 +88,7 @@ type listReason struct {
 	Months             []listMonth // newest first; nil if no date is known
 }
 
-// listMonth is the number of people whose last opt-out or bounce was in a month.
+// listMonth is the number of people whose last blocking event was in a month.
 type listMonth struct {
 	Name  string // empty for undated events
 	Count int
@@ -132,7 +135,7 @@ func showList(r *request, c listCheck, shared *listCheck) error {
 		data.OptOuts, data.Bounces = 0, 0
 	}
 	if data.hasImported(recordAll) {
-		data.Consents = 0
+		data.HasConsents = false
 	}
 
 	data.Reasons = r.describeReasons(result)
@@ -181,7 +184,7 @@ func (r *request) describeReasons(result *listResult) []listReason {
 		count := result.ByReason[name]
 		reason := listReason{
 			Class:      classOfReason(seen),
-			Why:        reasonWords(words, seen.Number),
+			Why:        reasonWords(words, seen.Number, r.language),
 			Remedy:     remedyOf(seen.Allowed, seen.Remedy)[r.language],
 			NeedsProof: seen.Remedy == consentv1.Remedy_REMEDY_ATTACH_PROOF,
 			Count:      count,

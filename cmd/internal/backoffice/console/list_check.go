@@ -46,6 +46,8 @@ type listResult struct {
 	rows     *listRows // nil for a list that can't be written back
 
 	overridesRecords bool // the list denies somebody whom the records allow
+	hasConsents      bool
+	LacksProof       bool // a consent in the list is denied for one of the reasons in proofs
 
 	listPeople                      // the people that an import would record
 	others     map[string]peopleSet // people who opt out of another channel, keyed by channel
@@ -221,18 +223,16 @@ func (l latestEvents) resubscribed() (count int) {
 	return count
 }
 
-// listPeople groups the people in a list by the kind of their events.
-type listPeople struct{ refusals, bounces, consents peopleSet }
+// listPeople groups the people in a list by the kind of their blocking events.
+type listPeople struct{ refusals, bounces peopleSet }
 
-func newListPeople() listPeople { return listPeople{peopleSet{}, peopleSet{}, peopleSet{}} }
+func newListPeople() listPeople { return listPeople{peopleSet{}, peopleSet{}} }
 
-// add files the row's person under consents, bounces or refusals, according to the row's events. It
-// uses only row.Subject, even if the events apply to several ids.
+// add files the row's person under bounces or refusals, according to the row's events. It uses
+// only row.Subject, even if the events apply to several ids.
 func (p *listPeople) add(row *lists.Row) {
 	for _, e := range slices.Concat(row.Events, row.Ignored) {
 		switch {
-		case isConsent(e):
-			p.consents.add(row.Subject)
 		case e.GetKind() == consentv1.EventKind_EVENT_KIND_UNDELIVERABLE:
 			p.bounces.add(row.Subject)
 		case importer.IsRefusal(e):
@@ -445,6 +445,7 @@ func (r *listResult) add(row *listaudit.Row) {
 	r.Ignored += min(1, len(row.Ignored))
 
 	if row.Err == nil {
+		r.hasConsents = r.hasConsents || slices.ContainsFunc(row.Events, isConsent)
 		r.listPeople.add(&row.Row)
 		r.latest.add(&row.Row)
 		for _, channel := range row.OtherChannels {
@@ -507,6 +508,8 @@ func (r *listResult) addMissing(row *listaudit.Row) {
 	if !lacksProof || row.Rejected != nil || !slices.ContainsFunc(row.Events, isConsent) {
 		return
 	}
+
+	r.LacksProof = true
 	for _, failed := range row.Answer.GetFailed() {
 		if option, isProof := proofs[failed.GetReason()]; isProof {
 			missing[option] = true

@@ -49,8 +49,21 @@ var remedies = map[consentv1.Remedy]phrase{
 		"Bis zu dem Tag warten, den die Seite der Person nennt.",
 	},
 	consentv1.Remedy_REMEDY_LIFT: {
-		"Wait until the cause is gone, and have that recorded.",
-		"Warten, bis der Grund entfällt, und das erfassen lassen.",
+		"Don't contact them for this. The person's page names the cause.",
+		"Dafür nicht kontaktieren. Die Seite der Person nennt den Grund.",
+	},
+}
+
+// ambiguousReasons explains the reasons whose usual sentence names only one of several causes. The
+// cause is in the person's history, which the check of a list doesn't read.
+var ambiguousReasons = map[consentv1.Reason]phrase{
+	consentv1.Reason_REASON_SUPPRESSED: {
+		"Is on the suppression list, or was erased under this or another id.",
+		"Steht auf der Sperrliste oder wurde unter dieser oder einer anderen Kennung gelöscht.",
+	},
+	consentv1.Reason_REASON_UNDELIVERABLE: {
+		"The address or number is undeliverable, or it was given up.",
+		"Die Adresse oder Nummer ist unzustellbar oder wurde aufgegeben.",
 	},
 }
 

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -56,11 +57,11 @@ func (l *recordedList) state(listed *consentv1.ListedImport) listState {
 
 // importData describes an import by this console, or an undo.
 type importData struct {
-	Path, Part, At             string // Path is the URL path of the result page
-	Number                     uint64
-	State                      listState
-	OptOuts, Bounces, Consents int // numbers of people
-	Rejected                   int // number of rows
+	Path, Part, At   string // Path is the URL path of the result page
+	Number           uint64
+	State            listState
+	OptOuts, Bounces int // numbers of people
+	Rejected         int // number of rows
 
 	isCurrent bool // the answers about the list haven't changed since the import
 }
@@ -84,7 +85,6 @@ func (r *request) recordedLists(c *listCheck) (all []importData) {
 			State:     one.state(onServer[one.number]),
 			OptOuts:   len(one.refusals),
 			Bounces:   len(one.bounces),
-			Consents:  len(one.consents),
 			Rejected:  one.summary.Rejected,
 			isCurrent: one.revision == c.revision,
 		})
@@ -137,6 +137,8 @@ type outcomeData struct {
 	Detail     string // why the operation stopped early
 	IsDenied   bool
 	IsOutdated bool // see errOutdatedPreview
+	IsHeld     bool // the list is still in memory, so the import can be repeated
+	LacksProof bool // see listResult.LacksProof
 
 	Ignored       *importer.IgnoredOptOuts
 	Retracted     []string // the ids of the first RetractedRows
@@ -163,8 +165,11 @@ func showRecordedList(r *request, c listCheck, _ *listCheck) error {
 	data := outcomeData{
 		importData:    r.recordedLists(&c)[n-1],
 		Name:          c.name,
+		Detail:        describeCause(recorded.err),
 		IsDenied:      errors.Is(recorded.err, client.ErrPermissionDenied),
 		IsOutdated:    errors.Is(recorded.err, errOutdatedPreview),
+		IsHeld:        c.result != nil && c.files != nil,
+		LacksProof:    recorded.lacksProof,
 		Ignored:       recorded.ignored,
 		Retracted:     recorded.retracted,
 		RetractedRows: recorded.summary.StillRetracted,
@@ -176,9 +181,6 @@ func showRecordedList(r *request, c listCheck, _ *listCheck) error {
 	if c.result != nil {
 		data.List = c.path
 	}
-	if recorded.err != nil {
-		data.Detail = recorded.err.Error()
-	}
 
 	// A response that was lost has taken its count with it.
 	if recorded.err == nil && !recorded.undone.Undercounted {
@@ -188,6 +190,19 @@ func showRecordedList(r *request, c listCheck, _ *listCheck) error {
 		data.Neighbors = r.neighborsOf(recorded.number)
 	}
 	return r.render(http.StatusOK, "list-recorded", data)
+}
+
+// describeCause returns why an import or undo ended early, or "" if it didn't or was stopped.
+func describeCause(err error) string {
+	if err == nil || errors.Is(err, context.Canceled) {
+		return ""
+	}
+
+	// An ImportError names the last acknowledged row, but the server may have written many more.
+	if ended, found := errors.AsType[*client.ImportError](err); found {
+		return ended.Err.Error()
+	}
+	return err.Error()
 }
 
 // neighborsOf describes the imports that may be other attempts of an undone import. It returns nil

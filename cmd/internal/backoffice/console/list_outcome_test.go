@@ -167,6 +167,8 @@ func TestInterruptedImportIsInDoubt(t *testing.T) {
 			}
 			outcome.mustHave(t, saysInterrupted, "opt-outs may be missing", "/lists/undo?number=")
 			outcome.mustNotSay(t, "Nothing was recorded", saysImported, "<dd>")
+			outcome.mustNotSay(t, "ended after row", "context canceled")
+			outcome.mustHave(t, `href="`+preview.path+`">Record the list again`)
 
 			result = b.get(result.path, http.StatusOK)
 			result.mustHave(t, saysInterrupted, "Import this list", "Record these 600 opt-outs")
@@ -187,7 +189,7 @@ func TestImportSurvivesLostReply(t *testing.T) {
 	if link.lose.Load() != nil {
 		t.Fatal("no reply was lost")
 	}
-	outcome.mustHave(t, saysImported, "gave consent</dt><dd>1<", "opted out</dt><dd>2<")
+	outcome.mustHave(t, saysImported, "opted out</dt><dd>2<")
 	outcome.mustNotSay(t, "recorded before")
 
 	b.record(b.askToUndo(outcome)).mustHave(t, saysUndone, "<dd>3</dd>")

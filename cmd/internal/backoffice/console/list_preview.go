@@ -101,7 +101,7 @@ func previewList(r *request, now listCheck, check *listCheck) error {
 	data.Ways = deniedChannels(words, now.result.others)
 	data.setChanges(words, changes)
 	if part == recordOptOuts {
-		data.Consents = 0
+		data.HasConsents = false
 		data.Resubscribed = now.result.latest.resubscribed()
 	}
 	if n := len(now.recorded); n > 0 {

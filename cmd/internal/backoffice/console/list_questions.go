@@ -423,6 +423,7 @@ func answerList(r *request, _ listCheck, c *listCheck) error {
 func (r *request) answeredUpload(c *listCheck) (upload, error) {
 	changed := c.upload
 	changed.revision++
+	changed.hasAnswers = c.hasAnswers || c.result != nil
 	changed.newIDs = c.newIDs || r.PostForm.Has("new_ids")
 	if answer := r.PostForm.Get("old_opt_outs"); answer != "" {
 		changed.oldOptOuts = answer == "yes"

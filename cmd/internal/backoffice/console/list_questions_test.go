@@ -110,7 +110,7 @@ func TestClearedDateIsForgotten(t *testing.T) {
 
 	answers.Set("at", "")
 	page = b.result(b.post(page.path, http.StatusOK, answers))
-	page.mustHave(t, `name="at" type="date" value=""`, "1 row waits for an answer")
+	page.mustHave(t, `name="at" type="date" value=""`, "1 waits for an answer")
 	page.mustNotSay(t, "Import this list")
 }
 

@@ -38,6 +38,7 @@ type recordedList struct {
 	retracted []string
 	// missedPhones counts the rows whose opt-out isn't recorded for an unreadable phone number.
 	missedPhones int
+	lacksProof   bool // see listResult.LacksProof
 
 	undone client.UndoneImport // undo only: the result
 	later  []importer.LaterRow // undo only: rows with later events, which still apply
@@ -91,6 +92,7 @@ func recordList(r *request, now listCheck, c *listCheck) error {
 		into.err = r.console.verifyPreview(ctx, &now, confirmed)
 		switch {
 		case into.err == nil:
+			into.lacksProof = confirmed.part == recordAll && now.result.LacksProof
 			r.console.importList(ctx, c, &now.upload, into)
 		case errors.Is(into.err, errOutdatedPreview) && now.result != nil:
 			checks.update(func() { c.next = c.path + "/" + confirmed.part })

@@ -401,8 +401,7 @@ func TestListIsImported(t *testing.T) {
 	preview.mustHave(t, "Import this list?", "e-mail: become allowed</dt><dd>1</dd>",
 		"e-mail: no longer allowed</dt><dd>1</dd>", "<dt>Status</dt><dd>status</dd>")
 	recorded := b.record(preview)
-	recorded.mustHave(t, "The list is imported", "gave consent</dt><dd>1</dd>",
-		"opted out</dt><dd>1</dd>")
+	recorded.mustHave(t, "The list is imported", "opted out</dt><dd>1</dd>")
 	b.get(recorded.path, http.StatusOK).mustHave(t, "The list is imported")
 	if !mayMail(t, c, "anna@example.com") || mayMail(t, c, "berta@example.com") {
 		t.Error("wrong decisions after the import, want anna allowed and berta denied")

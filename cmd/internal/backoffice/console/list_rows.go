@@ -152,13 +152,17 @@ func (r *listRow) answer(words *people.Renderer, language int) []string {
 			"Die Person steht schon in einer Zeile darüber."}
 	}
 	return []string{
-		allowed[language], reasonWords(words, r.Reason), todo[language],
+		allowed[language], reasonWords(words, r.Reason, language), todo[language],
 		strings.TrimPrefix(r.Reason.String(), "REASON_"),
 	}
 }
 
 // reasonWords returns the localized explanation of a reason.
-func reasonWords(words *people.Renderer, reason consentv1.Reason) string {
+func reasonWords(words *people.Renderer, reason consentv1.Reason, language int) string {
+	if why, found := ambiguousReasons[reason]; found {
+		return why[language]
+	}
+
 	answer := &consentv1.Answer{Reason: reason}
 	return words.Answer(people.Answer{Usual: answer, Widest: answer}).Why
 }

@@ -73,6 +73,7 @@ type upload struct {
 	oldOptOuts   bool              // see listaudit.Options.OldOptOuts
 	given        map[string]string // the user's answers, keyed by form field
 	revision     int               // number of times that the user has sent answers
+	hasAnswers   bool              // the user has answered the questions of a result
 	// columns maps a list to its candidate id columns, if the id column is ambiguous.
 	columns map[string][]string
 }

@@ -124,7 +124,7 @@ func TestJobFairContacts(t *testing.T) {
 	b.proceed("main form .first")
 	b.mustSay("10 of 800 people may be written to")
 	b.proceed(`[href$="/import"]`)
-	b.mustHaveFacts("gave consent", "10", "opted out", "790", "by e-mail: become allowed", "10")
+	b.mustHaveFacts("opted out", "790", "by e-mail: become allowed", "10")
 	b.proceed("main .first")
 	b.mustSay("The list is imported")
 	b.checkFrom("#records", "again.csv", "E-Mail\nanna2025@example.org\n2025.5@example.org\n")
@@ -151,7 +151,7 @@ func TestJobAgencyList(t *testing.T) {
 	b.mustSay("2 of 3 people may be written to", "allows nobody", "opt-out or a bounce: 1.")
 	b.inspect("list-bought")
 	b.proceed(`[href$="/refusals"]`)
-	b.mustHaveFacts("gave consent", "none", "by e-mail: no longer allowed", "1")
+	b.mustHaveFacts("by e-mail: no longer allowed", "1")
 	b.mustSay("They block these people", joerg)
 	b.inspect("list-bought-opt-outs")
 	b.proceed("main .first")
@@ -197,7 +197,7 @@ func TestJobSmallerAudience(t *testing.T) {
 	if rows != 3 {
 		t.Errorf("got %d rows in the reasons table, want 3:\n%s", rows, b.text())
 	}
-	b.mustSay("Last opt-out or bounce")
+	b.mustSay("Last opt-out or block")
 	since := ask[string](b, `[...document.querySelectorAll("#reasons + table tbody tr")].map(row =>
 		[...row.querySelectorAll(".since li")].map(month => month.innerText)).sort().join("|")`)
 	if want := "|April 2026: 1|May 2026: 2,April 2026: 1,Date not known: 1"; since != want {
