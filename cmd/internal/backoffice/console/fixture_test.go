@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"context"
+	"html"
 	"io"
 	"log/slog"
 	"net/http"
@@ -217,7 +218,7 @@ func (p reply) fields() url.Values {
 	_, main, _ := strings.Cut(p.text, "<main")
 	main, _, _ = strings.Cut(main, "</main>")
 	for _, match := range hidden.FindAllStringSubmatch(main, -1) {
-		fields.Add(match[1], match[2])
+		fields.Add(match[1], html.UnescapeString(match[2]))
 	}
 	return fields
 }
