@@ -67,7 +67,7 @@ func parseTypedAddresses(text, country string) (ids []string, err error) {
 // appendNumberBeside appends the phone numbers in text, because an opt-out for an address doesn't
 // cover them. It fails only if a number requires a country and none is given.
 func appendNumberBeside(addresses []string, text, country string) ([]string, error) {
-	dialled, bare := typedNumbers(wordWithAt.ReplaceAllString(text, ","))
+	dialled, bare := typedNumbers(wordWithAt.ReplaceAllString(text, ","), country)
 	for _, typed := range dialled {
 		if _, err := parsePhone(typed, country); errors.Is(err, errNoCountry) {
 			return addresses, err
@@ -79,7 +79,7 @@ func appendNumberBeside(addresses []string, text, country string) ([]string, err
 // parseTypedNumber handles text without email addresses, which may be a phone number, an id, or
 // both.
 func parseTypedNumber(text, country string) (ids []string, err error) {
-	dialled, bare := typedNumbers(text)
+	dialled, bare := typedNumbers(text, country)
 	if len(dialled) == 0 {
 		return appendValidNumbers([]string{text}, append(bare, text), country), nil
 	}
@@ -112,18 +112,25 @@ func appendValidNumbers(ids, candidates []string, country string) []string {
 //
 // A run is never split, because its end may be a stranger's number: Italy's 377 031 8304 ends in
 // the valid number 031 8304.
-func typedNumbers(text string) (dialled, bare []string) {
+func typedNumbers(text, country string) (dialled, bare []string) {
 	for _, match := range digitGroups.FindAllStringSubmatch(text, -1) {
 		prefix, run, suffix := match[1], match[2], match[3]
 		switch first := strings.TrimPrefix(run, "(")[0]; {
 		case prefix != "": // the run is the end of an id, such as K-0171234
 		case first == '+' || first == '0':
 			dialled = append(dialled, run)
-		case suffix == "":
+		case suffix == "" && isNationalFormat(run, country):
 			bare = append(bare, run)
 		}
 	}
 	return dialled, bare
+}
+
+// isNationalFormat reports whether run is a valid number as it is dialled within a country. That
+// includes the trunk prefix if the country has one, so 30123456 isn't Berlin's 030 123456.
+func isNationalFormat(run, country string) bool {
+	number, err := phonenumbers.ParseAndKeepRawInput(run, strings.ToUpper(country))
+	return err == nil && phonenumbers.VALID.Verify(number, run)
 }
 
 // digitGroups matches a run of digits and separators. Its submatches are a character that joins the
