@@ -130,6 +130,21 @@ func (all grounds) mark(answers []Answer, at consent.Time) {
 	}
 }
 
+// After returns a with its ground, if a is the decision for an id after a write of events, and the
+// write caused its denial. The id is empty for a linked id that the write doesn't name.
+func (a Answer) After(events []*consentv1.Event, id string) Answer {
+	var all grounds
+	for _, e := range events {
+		isElsewhere := e.GetSubject() != id
+		if ev := EventOf(e); ev.IsDenial() && (!isElsewhere || ev.Kind.IsShared()) {
+			all = append(all, ground{&consentv1.RecordedEvent{Event: e}, isElsewhere})
+		}
+	}
+
+	a.ground = all.behind(a.reason(), a.Permission, event.MaxTime, time.Time{})
+	return a
+}
+
 // markUse sets the ground of the decision on a use, which may be nil.
 func (all grounds) markUse(v *PastDecision) {
 	if v == nil {
