@@ -406,10 +406,20 @@ func (r *request) restriction() ([]*consentv1.Event, error) {
 				"Die Daten dieser Person sind nicht eingeschränkt",
 			}
 		}
-		r.PostForm.Set("restricted", "found")
+
+		r.PostForm.Set("restricted", restrictedHere)
+		if slices.ContainsFunc(record.GetLinkedDenials(), isRestriction) {
+			r.PostForm.Set("restricted", restrictedElsewhere)
+		}
 	}
 	return list(r.eventFromForm(consentv1.EventKind_EVENT_KIND_UNRESTRICTED))
 }
+
+// Values of the form field "restricted", which says under which id the restriction was recorded.
+const (
+	restrictedHere      = "here"
+	restrictedElsewhere = "elsewhere"
+)
 
 // correction returns an event that retracts the history entry selected in the form.
 func (r *request) correction() ([]*consentv1.Event, error) {

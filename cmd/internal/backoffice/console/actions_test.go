@@ -241,7 +241,7 @@ func TestRecordActions(t *testing.T) {
 			},
 			action: "move", fields: url.Values{"address": {"Anna <" + newAnna + ">"}},
 			preview:  []string{"Under " + newAnna, "Under " + anna, "Messages to the old address stop"},
-			recorded: []string{"The new address needs its own consents", newAnna},
+			recorded: []string{"Only consents that were given for the new address", newAnna},
 			anna:     "newsletter/phone", newAnna: "newsletter/phone",
 		},
 		{

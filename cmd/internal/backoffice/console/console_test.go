@@ -275,7 +275,7 @@ func TestFormIsSentAgain(t *testing.T) {
 		"kind": {"all"}, "proof": {`"><b>tickets/1`}, "confirmed": {"yes"}, "request_id": {newRequestID()},
 	}
 	page := b.post(person+"/record/object", http.StatusBadGateway, sent)
-	page.mustHave(t, "doesn&#39;t answer", `action="`+person+`/record/object"`, "Send again",
+	page.mustHave(t, "can&#39;t reach", `action="`+person+`/record/object"`, "Send again",
 		`name="proof" value="&#34;&gt;&lt;b&gt;tickets/1"`)
 	if strings.Contains(page.text, "<title>"+anna) {
 		t.Error("page title contains the person's ID, which would leak into the browser history")
@@ -349,4 +349,19 @@ func TestFormOutlivesSession(t *testing.T) {
 	}
 	b.post("/sign-out", http.StatusOK, nil)
 	b.post(path+"/record/withdraw", http.StatusOK, form).mustHave(t, "Fill in the form again")
+}
+
+// TestAddresseeIsNotStored sends a letter form with an error, which is saved for a change of
+// language.
+func TestAddresseeIsNotStored(t *testing.T) {
+	t.Parallel()
+	const addressee = "Anna Kern, Hauptstr. 5"
+	b, _ := openWithConsents(t, anna)
+	path := b.find(anna).path + "/letter"
+	fields := url.Values{"also": {"bo@exampleorg"}, "addressee": {addressee}, "language": {"en"}}
+	b.post(path, http.StatusBadRequest, fields).mustHave(t, addressee)
+
+	reopened := b.get(path+"?change=last-people", http.StatusOK)
+	reopened.mustHave(t, ">bo@exampleorg</textarea>")
+	reopened.mustLack(t, addressee)
 }

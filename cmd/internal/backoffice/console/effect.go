@@ -19,18 +19,36 @@ type effect struct {
 	Changes   []changes
 	Missing   []missing
 	Remaining []people.AnswerText // see stillAllowed
-	// NoEffect says why the write doesn't do what the person asked for. It is empty if the write
-	// does so, at least in part.
-	NoEffect string
+	Caveat    *caveat             // nil if the request is met, at least in part
+	// EndsLinked is set if the write ends a restriction under an id that has links.
+	EndsLinked bool
 	// SpendsProof is set if the server takes a later event with the same ticket for a replay.
 	SpendsProof bool
 }
 
+// OffersLetter reports whether the write can be confirmed in a letter. A letter covers one id, and
+// a move concerns two.
+func (e effect) OffersLetter() bool { return e.Caveat == nil && e.Move == nil }
+
+// findings holds what a form looked up before its write, and the record no longer shows afterwards.
+type findings struct {
+	outdated              []string // see findOutdated
+	isRestrictedElsewhere bool     // a restriction was recorded under a linked id
+}
+
+// findings returns the findings in the form's fields.
+func (r *request) findings() findings {
+	return findings{
+		outdated:              r.PostForm["outdated"],
+		isRestrictedElsewhere: r.PostForm.Get("restricted") == restrictedElsewhere,
+	}
+}
+
 // describeEffect describes a write or its dry run. events have their final times. record is the
-// person's current record, or nil if it is unknown. outdated is the result of findOutdated.
+// person's current record, or nil if it is unknown.
 func (r *request) describeEffect(
 	events []*consentv1.Event, reply *consentv1.WriteEventsResponse,
-	record *consentv1.SubjectRecord, outdated []string,
+	record *consentv1.SubjectRecord, found findings,
 ) effect {
 	words := r.words(0)
 	asked := askedFor(events)
@@ -38,13 +56,16 @@ func (r *request) describeEffect(
 		Words:     words,
 		Reply:     reply,
 		Move:      r.describeMove(events),
-		Changes:   describeChanges(words, reply.GetComparison()),
-		Missing:   findMissing(words, reply, asked, outdated),
+		Changes:   describeChanges(words, events, reply.GetComparison()),
+		Missing:   findMissing(words, reply, asked, found.outdated),
 		Remaining: stillAllowed(words, reply, asked),
 	}
 
 	overridesBlock := isConsent(asked) || people.EventOf(asked).Kind.EndsDenial()
 	e.SpendsProof = overridesBlock && asked.GetEvidence().GetReference() != ""
+
+	endsRestriction := asked.GetKind() == consentv1.EventKind_EVENT_KIND_UNRESTRICTED
+	e.EndsLinked = endsRestriction && record.GetLinkedAt() != nil
 
 	for _, ev := range events {
 		entry := words.Event(&consentv1.RecordedEvent{Event: ev})
@@ -56,7 +77,7 @@ func (r *request) describeEffect(
 
 	// The link of a move always applies.
 	if e.Move == nil {
-		e.NoEffect = r.say(e.whyNoEffect(asked, record))
+		e.Caveat = e.findCaveat(asked, record, found)
 	}
 	return e
 }
@@ -64,9 +85,11 @@ func (r *request) describeEffect(
 // askedFor returns the event that the person asked for. A consent follows its revocations.
 func askedFor(events []*consentv1.Event) *consentv1.Event { return events[len(events)-1] }
 
-// whyNoEffect returns the reason why the event that the person asked for has no effect, or the zero
-// phrase. A repeated opt-out changes nothing either, but is in effect.
-func (e *effect) whyNoEffect(asked *consentv1.Event, record *consentv1.SubjectRecord) phrase {
+// findCaveat returns the reason why the event that the person asked for falls short, or nil. A
+// repeated opt-out changes nothing, but is in effect.
+func (e *effect) findCaveat(
+	asked *consentv1.Event, record *consentv1.SubjectRecord, found findings,
+) *caveat {
 	switch {
 	case len(e.Reply.GetStillRetracted()) > 0:
 		return sameAsCorrected
@@ -83,6 +106,9 @@ func (e *effect) whyNoEffect(asked *consentv1.Event, record *consentv1.SubjectRe
 		isOlder := !restrictedAt(record).Before(asked.GetOccurredAt().AsTime())
 		if isOlder || e.leavesRestricted() {
 			return restrictionIsNewer
+		}
+		if found.isRestrictedElsewhere {
+			return endsOnlyHere
 		}
 
 	case consentv1.EventKind_EVENT_KIND_RESTRICTED:
@@ -101,71 +127,116 @@ func (e *effect) whyNoEffect(asked *consentv1.Event, record *consentv1.SubjectRe
 		}
 
 	case consentv1.EventKind_EVENT_KIND_WITHDRAWN, consentv1.EventKind_EVENT_KIND_OBJECTED:
-		if e.stopsNothing(asked) {
-			return staysAllowed
+		if !e.stopsNothing(asked) {
+			return nil
 		}
+		if len(e.Reply.GetLaterConsents()) > 0 {
+			return laterConsentApplies
+		}
+		return staysAllowed
 
 	case consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, consentv1.EventKind_EVENT_KIND_DELIVERABLE:
 		if isSuperseded {
 			return laterEntryApplies
 		}
 	}
-	return phrase{}
+	return nil
 }
 
-// The reasons why a write has no effect.
+// caveat explains why a recorded write doesn't do what the person asked for.
+type caveat struct{ Heading, Why phrase }
+
+// noEffect returns the caveat of a write that changes neither current nor past decisions.
+func noEffect(english, german string) *caveat {
+	return &caveat{phrase{"This has no effect", "Das hat keine Wirkung"}, phrase{english, german}}
+}
+
 var (
-	sameAsCorrected = phrase{
-		"The same entry was marked as wrong. If it is right, record it with another ticket or " +
+	sameAsCorrected = noEffect(
+		"The same entry was marked as wrong. If it is right, record it with another ticket or "+
 			"file.",
-		"Derselbe Eintrag wurde als falsch markiert. Wenn er stimmt, bitte mit einem anderen " +
+		"Derselbe Eintrag wurde als falsch markiert. Wenn er stimmt, bitte mit einem anderen "+
 			"Ticket oder Aktenzeichen erfassen.",
-	}
-	correctedSince = phrase{
+	)
+	correctedSince = noEffect(
 		"This entry has since been marked as wrong.",
 		"Dieser Eintrag wurde inzwischen als falsch markiert.",
-	}
-	proofUsedBefore = phrase{
-		"This ticket or file was already used before a later restriction, opt-out or bounce, so " +
-			"this counts as a repeat of the old request. If it is new, enter its own ticket or " +
+	)
+	proofUsedBefore = noEffect(
+		"This ticket or file was already used before a later restriction, opt-out or bounce, so "+
+			"this counts as a repeat of the old request. If it is new, enter its own ticket or "+
 			"file.",
-		"Dieses Ticket oder Aktenzeichen wurde schon vor einer späteren Einschränkung, einem " +
-			"Widerspruch oder Rückläufer verwendet. Deshalb gilt das als Wiederholung des alten " +
+		"Dieses Ticket oder Aktenzeichen wurde schon vor einer späteren Einschränkung, einem "+
+			"Widerspruch oder Rückläufer verwendet. Deshalb gilt das als Wiederholung des alten "+
 			"Anliegens. Ist es neu, bitte sein eigenes Ticket oder Aktenzeichen angeben.",
-	}
-	restrictionIsNewer = phrase{
-		"The data stays restricted, because the restriction is newer than this end. A day " +
-			"without a time counts from 00:00. If the restriction ended later, enter the time " +
+	)
+	restrictionIsNewer = noEffect(
+		"The data stays restricted, because the restriction is newer than this end. A day "+
+			"without a time counts from 00:00. If the restriction ended later, enter the time "+
 			"of day, or leave the day empty.",
-		"Die Daten bleiben eingeschränkt, weil die Einschränkung neuer ist als dieses Ende. Ein " +
-			"Tag ohne Uhrzeit gilt ab 00:00. Endete sie später, bitte die Uhrzeit angeben oder " +
+		"Die Daten bleiben eingeschränkt, weil die Einschränkung neuer ist als dieses Ende. Ein "+
+			"Tag ohne Uhrzeit gilt ab 00:00. Endete sie später, bitte die Uhrzeit angeben oder "+
 			"den Tag leer lassen.",
-	}
-	laterEntryApplies = phrase{
-		"A later entry in the history applies instead. If this came after it, enter the time of " +
-			"day, or leave the day empty.",
-		"Stattdessen gilt ein späterer Eintrag im Verlauf. Kam das erst danach, bitte die " +
-			"Uhrzeit angeben oder den Tag leer lassen.",
-	}
-	confirmsNothing = phrase{
-		"A confirmation needs an earlier consent that still applies. A day without a time counts " +
-			"from 00:00: for a consent of the same day, enter the time of day, or leave the day " +
+	)
+	confirmsNothing = noEffect(
+		"A confirmation needs an earlier consent that still applies. A day without a time counts "+
+			"from 00:00: for a consent of the same day, enter the time of day, or leave the day "+
 			"empty.",
-		"Eine Bestätigung braucht eine frühere Einwilligung, die noch gilt. Ein Tag ohne Uhrzeit " +
-			"gilt ab 00:00: bei einer Einwilligung vom selben Tag bitte die Uhrzeit angeben oder " +
+		"Eine Bestätigung braucht eine frühere Einwilligung, die noch gilt. Ein Tag ohne Uhrzeit "+
+			"gilt ab 00:00: bei einer Einwilligung vom selben Tag bitte die Uhrzeit angeben oder "+
 			"den Tag leer lassen.",
-	}
-	staysDenied = phrase{
+	)
+	staysDenied = noEffect(
 		"What the person asked for stays denied, for the reason below.",
 		"Was die Person möchte, ist weiter nicht erlaubt. Der Grund steht unten.",
+	)
+
+	laterEntryApplies = &caveat{
+		Heading: phrase{"A later entry overrides this", "Ein späterer Eintrag geht vor"},
+		Why: phrase{
+			"It applies only until that entry in the history. If this came after it, enter the " +
+				"time of day, or leave the day empty.",
+			"Es gilt nur bis zu jenem Eintrag im Verlauf. Kam es erst danach, bitte die Uhrzeit " +
+				"angeben oder den Tag leer lassen.",
+		},
 	}
-	staysAllowed = phrase{
-		"What the person opted out of stays allowed, for the reason below.",
-		"Was die Person nicht mehr möchte, bleibt erlaubt. Der Grund steht unten.",
+	laterConsentApplies = &caveat{
+		Heading: phrase{
+			"A later consent overrides this opt-out",
+			"Eine spätere Einwilligung geht diesem Widerspruch vor",
+		},
+		Why: phrase{
+			"The opt-out belongs in the history all the same: it applies to the time before " +
+				"that consent, and to whatever the consent doesn't cover.",
+			"Der Widerspruch gehört trotzdem in den Verlauf: er gilt für die Zeit vor dieser " +
+				"Einwilligung und für alles, was sie nicht umfasst.",
+		},
+	}
+	staysAllowed = &caveat{
+		Heading: phrase{"The opt-out doesn't stop this", "Der Widerspruch beendet das nicht"},
+		Why: phrase{
+			"What the person opted out of stays allowed, for the reason below.",
+			"Was die Person nicht mehr möchte, bleibt erlaubt. Der Grund steht unten.",
+		},
+	}
+	endsOnlyHere = &caveat{
+		Heading: phrase{
+			"The restriction ends only under this id",
+			"Die Einschränkung endet nur unter dieser Kennung",
+		},
+		Why: phrase{
+			"It was recorded under another id of this person, and this entry doesn't end it " +
+				"under the other ids. Find that id in your customer records, and end it " +
+				"there, too.",
+			"Sie wurde unter einer anderen Kennung dieser Person erfasst, und unter den anderen " +
+				"Kennungen beendet dieser Eintrag sie nicht. Bitte jene Kennung der Kundendatei " +
+				"entnehmen und die Einschränkung auch dort beenden.",
+		},
 	}
 )
 
-// leavesRestricted reports whether a restriction denies something after the write.
+// leavesRestricted reports whether a restriction denies something under the page's id after the
+// write.
 func (e *effect) leavesRestricted() bool {
 	subjects := e.Reply.GetComparison().GetSubjects()
 	return len(subjects) > 0 &&
@@ -206,12 +277,15 @@ func restrictedAt(record *consentv1.SubjectRecord) (at time.Time) {
 		at = own.AsTime()
 	}
 	for _, mark := range record.GetLinkedDenials() {
-		isRestriction := mark.GetKind() == consentv1.EventKind_EVENT_KIND_RESTRICTED
-		if isRestriction && mark.GetAt().AsTime().After(at) {
+		if isRestriction(mark) && mark.GetAt().AsTime().After(at) {
 			at = mark.GetAt().AsTime()
 		}
 	}
 	return at
+}
+
+func isRestriction(mark *consentv1.Mark) bool {
+	return mark.GetKind() == consentv1.EventKind_EVENT_KIND_RESTRICTED
 }
 
 // stillAllowed returns the permissions that an opt-out names, but leaves allowed, such as those on
@@ -251,7 +325,9 @@ type change struct{ Before, After people.AnswerText }
 
 // describeChanges returns the changed decisions for each of a person's ids. Unnamed linked ids with
 // identical changes are grouped. A new reason for the same decision doesn't count as a change.
-func describeChanges(words *people.Renderer, compared *consentv1.Comparison) (list []changes) {
+func describeChanges(
+	words *people.Renderer, events []*consentv1.Event, compared *consentv1.Comparison,
+) (list []changes) {
 	for _, s := range compared.GetSubjects() {
 		next := changes{ID: s.GetSubject(), IDs: 1}
 		for _, a := range s.GetAnswers() {
@@ -266,7 +342,7 @@ func describeChanges(words *people.Renderer, compared *consentv1.Comparison) (li
 					Permission: a.GetPermission(),
 					Usual:      a.GetAfter(),
 					Widest:     widestAfter,
-				}),
+				}.After(events, s.GetSubject())),
 			}
 			if c.Before.Allowed != c.After.Allowed || c.Before.Partly != c.After.Partly {
 				next.Answers = append(next.Answers, c)
@@ -285,4 +361,30 @@ func describeChanges(words *people.Renderer, compared *consentv1.Comparison) (li
 		}
 	}
 	return list
+}
+
+// explainDenials replaces the reasons for the denials that a write ends with those on the id's own
+// page. Only the history tells a given-up address from a bounce. If the lookup fails, the general
+// reasons stay.
+func (r *request) explainDenials(words *people.Renderer, of changes) {
+	endsDenial := func(c change) bool { return !c.Before.Allowed && c.After.Allowed }
+	if of.ID == "" || !slices.ContainsFunc(of.Answers, endsDenial) {
+		return
+	}
+	file, err := r.tenant().Read(r.Context(), of.ID)
+	if err != nil {
+		return
+	}
+
+	reasons := map[string]string{}
+	for _, answer := range file.Subjects[0].Answers {
+		if text := words.Answer(answer); !text.Allowed {
+			reasons[answer.Permission] = text.Why
+		}
+	}
+	for i, c := range of.Answers {
+		if why, found := reasons[c.Before.Permission]; found && endsDenial(c) {
+			of.Answers[i].Before.Why = why
+		}
+	}
 }

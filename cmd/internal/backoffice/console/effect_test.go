@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"maps"
 	"net/http"
 	"net/url"
@@ -13,6 +14,7 @@ import (
 
 const (
 	hasNoEffect  = "This has no effect"
+	isOverridden = "A later consent overrides this opt-out"
 	offersLetter = "Download the letter"
 )
 
@@ -20,6 +22,17 @@ const (
 func onMarch15(hour int, ev *consentv1.Event) *consentv1.Event {
 	ev.OccurredAt = timestamppb.New(time.Date(2026, time.March, 15, hour, 0, 0, 0, time.UTC))
 	return ev
+}
+
+// mustRefuseLetter checks that a result page neither offers nor sends a letter.
+func (b *browser) mustRefuseLetter(result reply) {
+	b.t.Helper()
+	result.mustLack(b.t, offersLetter)
+
+	letter := b.post(result.path, http.StatusOK, url.Values{"language": {"en"}})
+	if name := letter.header.Get("Content-Disposition"); name != "" {
+		b.t.Errorf("POST to the result sends %s, want no letter", name)
+	}
 }
 
 // TestRequestWithoutEffect submits each form once in a way that has no effect, and then as the page
@@ -52,7 +65,8 @@ func TestRequestWithoutEffect(t *testing.T) {
 		name, action   string
 		before         []*consentv1.Event
 		fields, advice url.Values
-		why            string
+		heading, why   string // the default heading is hasNoEffect
+		then           string // the result after the advice has this text, or else a letter
 	}{
 		{
 			name:   "the end of a restriction of the same day",
@@ -66,6 +80,7 @@ func TestRequestWithoutEffect(t *testing.T) {
 			name:   "the end of a linked id's restriction",
 			action: "restrict",
 			before: []*consentv1.Event{link, by(newAnna, restricted(9))},
+			then:   "ends only under this id",
 			fields: ends,
 			advice: atNoon,
 			why:    "the restriction is newer than this end",
@@ -79,12 +94,13 @@ func TestRequestWithoutEffect(t *testing.T) {
 			why:    "This ticket or file was already used",
 		},
 		{
-			name:   "a restriction before the end of one",
-			action: "restrict",
-			before: []*consentv1.Event{restricted(9), ended},
-			fields: url.Values{"at": {"2026-03-14"}},
-			advice: url.Values{"at": {""}},
-			why:    "A later entry in the history applies",
+			name:    "a restriction before the end of one",
+			heading: "A later entry overrides this",
+			action:  "restrict",
+			before:  []*consentv1.Event{restricted(9), ended},
+			fields:  url.Values{"at": {"2026-03-14"}},
+			advice:  url.Values{"at": {""}},
+			why:     "It applies only until that entry",
 		},
 		{
 			name:   "a consent on the day of a withdrawal",
@@ -125,12 +141,13 @@ func TestRequestWithoutEffect(t *testing.T) {
 			why:    "A confirmation needs an earlier consent",
 		},
 		{
-			name:   "a withdrawal before a consent",
-			action: actionWithdraw,
-			before: []*consentv1.Event{consents("offers/email")},
-			fields: url.Values{"scope": {"offers/email"}, "at": {"2026-03-14"}},
-			advice: url.Values{"at": {""}},
-			why:    "A later consent still applies",
+			name:    "a withdrawal before a consent",
+			heading: isOverridden,
+			action:  actionWithdraw,
+			before:  []*consentv1.Event{consents("offers/email")},
+			fields:  url.Values{"scope": {"offers/email"}, "at": {"2026-03-14"}},
+			advice:  url.Values{"at": {""}},
+			why:     "A later consent still applies",
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -142,11 +159,18 @@ func TestRequestWithoutEffect(t *testing.T) {
 			}
 			b := open(t, c)
 			before := allowed(t, c, anna)
+			entries := len(events(t, c, anna))
 
 			preview, result := b.say(anna, tt.action, tt.fields)
-			preview.mustHave(t, hasNoEffect, tt.why)
-			result.mustHave(t, "<h1>"+hasNoEffect+"</h1>", tt.why)
-			result.mustLack(t, offersLetter, "in effect everywhere", "Record the confirmation")
+			heading := cmp.Or(tt.heading, hasNoEffect)
+			preview.mustHave(t, heading, tt.why)
+			result.mustHave(t, "<h1>"+heading+"</h1>", tt.why)
+			if len(events(t, c, anna)) > entries {
+				result.mustHave(t, "Recorded on")
+			} else {
+				result.mustHave(t, "The history has no new entry")
+			}
+			result.mustLack(t, "in effect everywhere", "Record the confirmation")
 			if got := allowed(t, c, anna); got != before {
 				t.Errorf("allowed() = %q, want it unchanged: %q", got, before)
 			}
@@ -156,16 +180,13 @@ func TestRequestWithoutEffect(t *testing.T) {
 				result.mustHave(t, "Another attempt needs another ticket")
 			}
 
-			letter := b.post(result.path, http.StatusOK, url.Values{"language": {"en"}})
-			if name := letter.header.Get("Content-Disposition"); name != "" {
-				t.Errorf("POST to the result sends %s, want no letter", name)
-			}
+			b.mustRefuseLetter(result)
 
 			advised := maps.Clone(tt.fields)
 			maps.Copy(advised, tt.advice)
 			preview, result = b.say(anna, tt.action, advised)
-			preview.mustLack(t, hasNoEffect)
-			result.mustHave(t, offersLetter)
+			preview.mustLack(t, heading)
+			result.mustHave(t, cmp.Or(tt.then, offersLetter))
 		})
 	}
 }
@@ -188,6 +209,54 @@ func TestRestrictionEndsToday(t *testing.T) {
 	if got := allowed(t, c, anna); got != before {
 		t.Errorf("allowed() after the restriction = %q, want %q", got, before)
 	}
+}
+
+func TestRestrictionOfLinkedID(t *testing.T) {
+	t.Parallel()
+	const (
+		number   = "K-80"
+		onlyHere = "The restriction ends only under this id"
+		hint     = "A restriction that was recorded under another id"
+	)
+	b, c := openWithConsents(t, anna)
+	before := allowed(t, c, anna)
+	link := eventOf(consentv1.EventKind_EVENT_KIND_LINKED)
+	link.Linked = []string{number}
+	write(t, c, eventOf(consentv1.EventKind_EVENT_KIND_RESTRICTED), link)
+	ends := url.Values{"restriction": {"ends"}}
+
+	preview, result := b.say(number, "restrict", ends)
+	preview.mustHave(t, onlyHere, "end it there, too")
+	result.mustHave(t, "<h1>"+onlyHere+"</h1>", "end it there, too", "Recorded on")
+	b.mustRefuseLetter(result)
+	if got := allowed(t, c, anna); got == before {
+		t.Errorf("allowed(%s) = %q, want it restricted", anna, got)
+	}
+
+	// An id's own restriction hides an older one of a linked id, so the page keeps a hint.
+	_, result = b.say(anna, "restrict", ends)
+	result.mustHave(t, offersLetter, hint)
+	result.mustLack(t, onlyHere)
+	if got := allowed(t, c, anna); got != before {
+		t.Errorf("allowed(%s) = %q, want %q", anna, got, before)
+	}
+}
+
+// TestOptOutBeforeLaterConsent records an opt-out that changes no decision of today, but makes an
+// earlier message unlawful.
+func TestOptOutBeforeLaterConsent(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	write(t, c, onMarch15(1, grant(0, "newsletter/post")))
+	write(t, c, onMarch15(10, eventOf(consentv1.EventKind_EVENT_KIND_USED, "newsletter/post")))
+	write(t, c, onMarch15(20, grant(0, "newsletter/post")))
+
+	fields := url.Values{"kind": {"all"}, "at": {"2026-03-15"}, "time": {"05:00"}}
+	preview, result := open(t, c).say(anna, "object", fields)
+	preview.mustHave(t, "<h2>"+isOverridden+"</h2>")
+	preview.mustLack(t, hasNoEffect)
+	result.mustHave(t, "<h1>"+isOverridden+"</h1>", "Recorded on", "05:00")
+	result.mustLack(t, hasNoEffect)
 }
 
 // TestRepeatedOptOutHasALetter checks that an opt-out is confirmed although it changes no decision.

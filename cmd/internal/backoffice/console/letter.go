@@ -114,7 +114,8 @@ func sendReport(r *request) error {
 		func(w io.Writer, l people.Letter) error { return report.HTML(w, l.Language, l.Zone) })
 }
 
-// sendConfirmation sends a letter that confirms what a form has recorded.
+// sendConfirmation sends a letter that confirms what a form has recorded. If the result page offers
+// no letter, it returns to that page.
 func sendConfirmation(r *request) error {
 	o := r.outcome(r.PathValue("request"))
 	if o == nil {
@@ -123,6 +124,10 @@ func sendConfirmation(r *request) error {
 	file, err := r.tenant().Read(r.Context(), r.who.ID)
 	if err != nil {
 		return err
+	}
+
+	if !r.describeOutcome(o, &file.Subjects[0]).OffersLetter() {
+		return r.redirect(r.URL.Path)
 	}
 	return r.sendLetter("confirmation "+o.Name, func(w io.Writer, l people.Letter) error {
 		return file.Confirmation(w, l, o.Events, o.Receipt)

@@ -2,6 +2,7 @@ package console
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
@@ -22,7 +23,7 @@ func (r *request) move() ([]*consentv1.Event, error) {
 
 	// The form carries the lookup from the preview to the confirmation, so that both have the same
 	// events.
-	if !r.PostForm.Has("found") {
+	if !r.PostForm.Has(fieldStranger) {
 		if err := r.lookUpNewAddress(address); err != nil {
 			return nil, err
 		}
@@ -57,7 +58,7 @@ func (r *request) move() ([]*consentv1.Event, error) {
 	}
 
 	// Anna moves from A to B, and later back. The first move has made A undeliverable.
-	if slices.Contains(r.PostForm["found"], foundBounce) {
+	if r.PostForm.Get(fieldBounced) == "true" {
 		works, err := r.eventFromForm(consentv1.EventKind_EVENT_KIND_DELIVERABLE)
 		works.Subject = address
 		works.Scope = channels
@@ -87,17 +88,16 @@ func (r *request) newAddress() (string, error) {
 	return ids[0], nil
 }
 
-// Values of the form field "found", which describes the new address.
+// The boolean form fields that describe the new address.
 const (
-	foundBounce   = "bounce"   // its history has a bounce
-	foundStranger = "stranger" // it has a history, but no link with the person's id
+	fieldBounced  = "bounced"  // its history has a bounce
+	fieldStranger = "stranger" // it has a history, but no link with the person's id
 )
 
-// lookUpNewAddress sets the form field "found".
+// lookUpNewAddress sets the form fields that describe the new address.
 func (r *request) lookUpNewAddress(address string) error {
-	found := []string{""} // the field is never absent after the lookup
 	if r.isUnknown(address) {
-		r.PostForm["found"] = found
+		r.PostForm.Set(fieldStranger, "false")
 		return nil
 	}
 
@@ -109,18 +109,14 @@ func (r *request) lookUpNewAddress(address string) error {
 
 	ownLinks := linksIn(own.Events)
 	isShared := func(link string) bool { return slices.Contains(ownLinks, link) }
-	if !slices.ContainsFunc(linksIn(other.Events), isShared) {
-		found = append(found, foundStranger)
-	}
+	isLinked := slices.ContainsFunc(linksIn(other.Events), isShared)
+	r.PostForm.Set(fieldStranger, strconv.FormatBool(!isLinked))
 
 	isBounce := func(mark *consentv1.Mark) bool {
 		return mark.GetKind() == consentv1.EventKind_EVENT_KIND_UNDELIVERABLE
 	}
-	if slices.ContainsFunc(other.Record.GetMarks(), isBounce) {
-		found = append(found, foundBounce)
-	}
-
-	r.PostForm["found"] = found
+	hasBounced := slices.ContainsFunc(other.Record.GetMarks(), isBounce)
+	r.PostForm.Set(fieldBounced, strconv.FormatBool(hasBounced))
 	return nil
 }
 
@@ -141,7 +137,7 @@ func linksIn(history []*consentv1.RecordedEvent) (links []string) {
 // mayLinkStranger reports whether the form's new address may belong to somebody else, so that the
 // user has to confirm it. A link shares the opt-outs, restrictions and erasures of both ids.
 func (r *request) mayLinkStranger() bool {
-	return slices.Contains(r.PostForm["found"], foundStranger)
+	return r.PostForm.Get(fieldStranger) == "true"
 }
 
 // moveData is the template data for the events of a move.

@@ -102,9 +102,11 @@ func TestMovingBack(t *testing.T) {
 
 	from, to := newAnna, anna
 	for move := range 3 {
-		preview, _ := b.say(from, actionMove, url.Values{"address": {to}})
-		preview.mustHave(t, "<li>"+to+": ")
-		preview.mustLack(t, isTaken)
+		preview, result := b.say(from, actionMove, url.Values{"address": {to}})
+		preview.mustHave(t, "<li>"+to+": ", "The address or number was given up.")
+		preview.mustLack(t, isTaken, "as undeliverable")
+		result.mustLack(t, "needs its own consents")
+		b.mustRefuseLetter(result)
 
 		isOldAllowed := strings.Contains(allowed(t, c, from), "offers/email")
 		isNewAllowed := strings.Contains(allowed(t, c, to), "offers/email")

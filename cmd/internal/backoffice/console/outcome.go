@@ -32,8 +32,8 @@ type outcome struct {
 	*action
 	RequestID string
 	// sent is when the form was first sent, by the servers' clock. It is zero if that is unknown.
-	sent     time.Time
-	outdated []string // see findOutdated
+	sent  time.Time
+	found findings
 
 	// mutex protects the fields below.
 	mutex sync.Mutex
@@ -95,7 +95,7 @@ func (r *request) record(events []*consentv1.Event) error {
 		action:    a,
 		RequestID: requestID,
 		sent:      sent,
-		outdated:  r.PostForm["outdated"],
+		found:     r.findings(),
 		Events:    datedDenials(events, sent),
 	})
 	o := kept.(*outcome) //nolint:errcheck // the only type in the map
@@ -348,25 +348,26 @@ type recordedData struct {
 	// Unconfirmed is a URL query that prefills the form for confirming the recorded consents.
 	Unconfirmed template.URL
 	Denied      int // number of uses that weren't allowed
+	// LacksEntry is set if the server didn't store a write that fell short, such as a replay.
+	LacksEntry bool
 }
 
 // describeOutcome describes a successful write, given what is now recorded under its id.
 func (r *request) describeOutcome(o *outcome, held *people.Subject) recordedData {
 	data := recordedData{
 		outcome: o,
-		effect:  r.describeEffect(o.Events, o.reply, held.Record, o.outdated),
+		effect:  r.describeEffect(o.Events, o.reply, held.Record, o.found),
 		Denied:  len(held.Denied),
 	}
 
 	asked := askedFor(o.Events)
-	isCorrected := slices.ContainsFunc(held.Events, func(e *consentv1.RecordedEvent) bool {
-		isAsked := e.GetRevision() == o.reply.GetRevision() &&
-			e.GetEvent().GetKind() == asked.GetKind()
-		return isAsked && e.GetRetractedAt() != nil
+	own := slices.IndexFunc(held.Events, func(e *consentv1.RecordedEvent) bool {
+		return e.GetRevision() == o.reply.GetRevision() && e.GetEvent().GetKind() == asked.GetKind()
 	})
-	if isCorrected {
-		data.NoEffect = r.say(correctedSince)
+	if own >= 0 && held.Events[own].GetRetractedAt() != nil {
+		data.Caveat = correctedSince
 	}
+	data.LacksEntry = data.Caveat != nil && own < 0 && len(held.Events) > 0
 
 	unconfirmed := url.Values{}
 	for _, m := range data.Missing {
@@ -392,22 +393,4 @@ func showOutcome(r *request) error {
 		held = &file.Subjects[0]
 	}
 	return r.render(http.StatusOK, "recorded", r.describeOutcome(o, held))
-}
-
-// confirmOutcome sends the letter for a write. If the write has no effect, it returns to the result
-// page, which says why.
-func confirmOutcome(r *request) error {
-	o := r.outcome(r.PathValue("request"))
-	if o == nil {
-		return errNotFound
-	}
-	file, err := r.tenant().Read(r.Context(), o.ID)
-	if err != nil {
-		return err
-	}
-
-	if r.describeOutcome(o, &file.Subjects[0]).NoEffect != "" {
-		return r.redirect(r.URL.Path)
-	}
-	return sendConfirmation(r)
 }

@@ -153,7 +153,7 @@ func TestOutageBeforePreview(t *testing.T) {
 		return nil
 	}
 	b.post(path, http.StatusServiceUnavailable, fields).
-		mustHave(t, "consentd doesn&#39;t answer", "Nothing is recorded yet. The form is kept")
+		mustHave(t, "can&#39;t reach", "Nothing is recorded yet. The form is kept")
 	after := time.Now().Add(callTime)
 	testwait.For(t, "the clock to advance", func() bool { return time.Now().After(after) })
 	network.down.Store(false)
@@ -243,11 +243,18 @@ func TestSilentServer(t *testing.T) {
 		Client: dial(t, "unix://"+listener.Addr().String(), client.WithoutWaiting(),
 			client.WithTimeout(24*time.Hour)),
 		AnswerTimeout: 50 * time.Millisecond,
+		Servers:       "n1:7433",
 	})
 	b.openLink()
-	b.get("/policy", http.StatusServiceUnavailable).mustHave(t, "consentd doesn&#39;t answer")
-	b.post("/people", http.StatusServiceUnavailable, url.Values{"subject": {anna}}).
-		mustHave(t, "consentd doesn&#39;t answer")
+
+	// Other replicas may work, so the pages say nothing about the cluster.
+	for _, page := range []reply{
+		b.get("/policy", http.StatusServiceUnavailable),
+		b.post("/people", http.StatusServiceUnavailable, url.Values{"subject": {anna}}),
+	} {
+		page.mustHave(t, "The console can&#39;t reach n1:7433")
+		page.mustLack(t, "consentd doesn&#39;t answer", "contact anybody")
+	}
 }
 
 // TestSlowWrite checks that a write completes in the background after the browser cancels its

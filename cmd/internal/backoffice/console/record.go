@@ -24,6 +24,7 @@ import (
 type formData struct {
 	person
 	*action
+	Words        *people.Renderer
 	Events       []eventData     // events that can be corrected
 	Facts        []people.Fact   // recorded attributes
 	Wishes       []wish          // denied permissions that a new consent may allow
@@ -31,7 +32,7 @@ type formData struct {
 	IsSuppressed bool            // the person is on the suppression list
 	Channels     []channel       // choices in the bounce form
 	Receipt      *people.Receipt // erasure preview; nil without the read role
-	effect                       // of an erasure; other forms use only Words
+	Changes      []changes       // of an erasure
 	IsUnclear    bool            // the effect couldn't be computed
 	IsUnknown    bool            // the person to erase has no record
 	RequestID    string
@@ -78,7 +79,7 @@ func (r *request) renderForm(status int, mistake string) error {
 	data := formData{
 		person:    r.who,
 		action:    r.action(),
-		effect:    effect{Words: r.words(0)},
+		Words:     r.words(0),
 		RequestID: newRequestID(),
 		Mistake:   mistake,
 		Wrong:     r.wrong,
@@ -157,13 +158,11 @@ func (r *request) bounceChannels(words *people.Renderer) (channels []channel) {
 
 // renderErasure shows the erasure form, with the result of a dry run.
 func (r *request) renderErasure(status int, data formData) error {
+	events := []*consentv1.Event{{Subject: data.ID, Kind: consentv1.EventKind_EVENT_KIND_ERASED}}
 	reply, receipt, err := r.write(r.Context(), &consentv1.WriteEventsRequest{
+		Events:       events,
 		ValidateOnly: true,
 		Compare:      true,
-		Events: []*consentv1.Event{{
-			Subject: data.ID,
-			Kind:    consentv1.EventKind_EVENT_KIND_ERASED,
-		}},
 	})
 	if err != nil {
 		return err
@@ -171,7 +170,7 @@ func (r *request) renderErasure(status int, data formData) error {
 
 	data.Receipt = receipt
 	data.IsUnclear = reply.GetComparison() == nil
-	data.Changes = describeChanges(data.Words, reply.GetComparison())
+	data.Changes = describeChanges(data.Words, events, reply.GetComparison())
 	data.IsUnknown = r.isUnknown(r.who.ID)
 	return r.render(status, "person-erase", data)
 }
@@ -237,6 +236,8 @@ func draftKey(id, action, person string) string { return id + " " + action + " "
 // that reopens it. A confirmed form reopens as its preview.
 func (r *request) keepDraft(in *work, id, person string) (path string) {
 	fields := maps.Clone(r.PostForm)
+	fields.Del("addressee") // the letter form promises not to store a name or a postal address
+
 	view := "change"
 	if fields.Has("confirmed") {
 		view = "preview"
@@ -339,7 +340,7 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 	data := previewData{
 		person:    r.who,
 		action:    r.action(),
-		effect:    r.describeEffect(stamped(events, reply), reply, record, r.PostForm["outdated"]),
+		effect:    r.describeEffect(stamped(events, reply), reply, record, r.findings()),
 		Sent:      r.PostForm,
 		IsUnknown: err == nil && record == nil,
 		IsTaken:   r.mayLinkStranger(),
@@ -351,6 +352,10 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 			"This may allow something, and that isn't known at the moment: try again later.",
 			"Das kann etwas erlauben, und das ist im Moment nicht bekannt: bitte später noch einmal.",
 		}
+	}
+
+	for _, changed := range data.Changes {
+		r.explainDenials(data.Words, changed)
 	}
 
 	if data.Name == actionCorrect {

@@ -133,6 +133,12 @@ func (r *request) cookie(name string) string {
 	return ""
 }
 
+// section returns the first segment of the request's path, such as "people".
+func (r *request) section() string {
+	name, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+	return name
+}
+
 // tag returns the request's language tag, such as "en".
 func (r *request) tag() string { return languages[r.language].String() }
 
@@ -163,17 +169,17 @@ func (r *request) render(status int, name string, data any) error {
 		Lang:     r.tag(),
 		Theme:    r.cookie("theme"),
 		Zone:     r.console.o.Zone.String(),
+		Section:  r.section(),
 		Path:     "/",
 		SignedIn: r.session != nil,
 		ByToken:  r.console.o.SignIn != nil,
+		IsForm:   r.Method == http.MethodPost,
 		Data:     data,
 		session:  r.session,
 	}
 	if r.session != nil {
 		f.Caller = r.session.name
 	}
-	f.Section, _, _ = strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
-	f.IsForm = r.Method == http.MethodPost
 
 	// A change of language reloads the page. For the response to a form, it reopens the form.
 	keepsDrafts := f.Section == "people" || f.Section == "policy"
@@ -238,12 +244,13 @@ func (e *mistakeError) Error() string { return e[0] }
 
 // failure is the template data for an error page.
 type failure struct {
-	Kind   string // selects the message in the template
-	Detail string // the error message; server errors are in English
-	Person string // the person's id, encrypted for URLs; empty if there is none
-	Path   string // URL of the page that failed
-	IsKept bool   // the failed page is the preview of a saved draft
-	IsFull bool   // the cluster records only blocking events
+	Kind    string // selects the message in the template
+	Detail  string // the error message; server errors are in English
+	Person  string // the person's id, encrypted for URLs; empty if there is none
+	Path    string // URL of the page that failed
+	Servers string // the addresses that the console dials
+	IsKept  bool   // the failed page is the preview of a saved draft
+	IsFull  bool   // the cluster records only blocking events
 	// IsWrite is set if the request would have recorded something. Other pages, such as a result
 	// or its letter, must not claim that nothing was recorded.
 	IsWrite bool
@@ -298,12 +305,13 @@ func failureOf(err error) (status int, kind string) {
 // consentd's errors never contain one.
 func (r *request) fail(err error) {
 	status, kind := failureOf(err)
-	isLookup := strings.HasPrefix(r.URL.Path, "/people") && r.PathValue("action") == ""
+	isLookup := r.section() == "people" && r.PathValue("action") == ""
 	page := failure{
 		Kind:      kind,
 		Detail:    err.Error(),
 		Person:    r.PathValue("person"),
 		Path:      r.URL.RequestURI(),
+		Servers:   cmp.Or(r.console.o.Servers, "consentd"),
 		IsKept:    r.URL.Query().Has("preview"),
 		IsFull:    errors.Is(err, consent.ErrStorageFull),
 		IsWrite:   r.Method == http.MethodPost && !isLookup,

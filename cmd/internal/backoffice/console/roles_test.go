@@ -153,11 +153,16 @@ func TestRemovedTokenShowsNobody(t *testing.T) {
 	form := b.find(anna).path + "/record/object"
 	_, result := b.say(anna, "object", url.Values{"kind": {"all"}})
 	b.get("/people", http.StatusOK).mustHave(t, anna)
+	list := b.checkAnnaAndOptOuts(1)
 
 	isRemoved.Store(true)
-	for _, path := range []string{"/people", result.path, form} {
+	for _, path := range []string{"/people", result.path, form, list.path} {
 		page := b.get(path, http.StatusForbidden)
 		page.mustHave(t, "Your access key isn&#39;t valid any more")
 		page.mustLack(t, anna, "Nothing was recorded")
 	}
+
+	// An incomplete form is shown again without a call to the server.
+	b.post(form, http.StatusForbidden, nil).mustLack(t, anna, "Nothing was recorded")
+	b.post("/sign-out", http.StatusOK, nil)
 }

@@ -239,17 +239,19 @@ func (e missingRolesError) Error() string {
 
 func (missingRolesError) Unwrap() error { return client.ErrPermissionDenied }
 
-// authorize returns a missingRolesError if the caller may not open a URL path.
-func (s *session) authorize(urlPath string) error {
-	section, rest, _ := strings.Cut(strings.TrimPrefix(urlPath, "/"), "/")
-	names := []string{section, path.Base(rest)}
-	if urlPath == "/lists" {
+// checkRoles returns a missingRolesError if the caller may not open the requested page.
+func (r *request) checkRoles() error {
+	names := []string{r.section()}
+	if last := path.Base(r.URL.Path); last != r.section() {
+		names = append(names, last)
+	}
+	if r.URL.Path == "/lists" {
 		names = append(names, checkList)
 	}
 
 	var missing missingRolesError
 	for _, name := range names {
-		if !s.may(name) {
+		if !r.session.may(name) {
 			missing = append(missing, neededRoles[name])
 		}
 	}

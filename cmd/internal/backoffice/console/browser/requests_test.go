@@ -27,7 +27,7 @@ var requests = []request{
 	{
 		action: "move", sentence: [2]string{"“I have a new address”", "„Ich habe eine neue Adresse“"},
 		steps: func(b *tab) { b.enter("#address", "Anna <new-anna@example.org>") },
-		says:  [2]string{"The new address needs its own consents", "Die neue Adresse braucht eigene"},
+		says:  [2]string{"Only consents that were given for", "Für die neue Adresse gelten nur"},
 		was:   mails, is: "newsletter/post recommendations/web",
 	},
 	{
