@@ -168,7 +168,7 @@ until consentd cluster status 2>&1 | grep 'failures tolerated: *1'; do
 	sleep 0.2
 done
 ` + local.Replace(pageBlocks(t, "docs/operating.md", "policy template")[0]) +
-		"consentd check anna analytics --fully-consistent"
+		"[[ $(consentd check anna recommendations/web --fully-consistent) == *DENY* ]]"
 
 	if out, err := runScript(t, t.TempDir(), script, "CONSENTD_ADDR="+listen[0]); err != nil {
 		t.Errorf("cluster failed to bootstrap: %v\n%s", err, out)
