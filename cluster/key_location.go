@@ -19,7 +19,7 @@ import (
 // CheckKeyLocation returns an error with the remedy if the pseudonym key is inside the data
 // directory, or if a new replica would create it there. An empty keyFile selects the default.
 func CheckKeyLocation(dataDir, keyFile string) error {
-	keyFile = cmp.Or(keyFile, filepath.Join(dataDir, datadir.KeyFile))
+	keyFile = keyPathOrDefault(dataDir, keyFile)
 	if warning := keyWarning(dataDir, keyFile); warning != "" {
 		return errors.New(warning)
 	}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -124,7 +123,7 @@ func serve(ctx context.Context, c *cli.Context, s *serveConfig) error {
 	ops := r.ServeOps(r.ready)
 	defer ops.Close() //nolint:errcheck // the process exits
 
-	r.hadKey = s.hasKeyFile() // cluster.New may create the file
+	r.hadKey = !s.dev && cluster.HasKeyFile(s.dataDir, s.keyFile) // before cluster.New creates it
 	node, err := cluster.New(r.nodeOptions())
 	if err != nil {
 		return errors.Join(err, r.peering.close())
@@ -365,12 +364,6 @@ func (s *serveConfig) add(cmd *cobra.Command) {
 		"interval between scheduled backups")
 	flags.IntVar(&s.backups.Keep, "backup-keep", defaultBackupsKept,
 		"number of scheduled backups to keep in --backup-to; older ones are deleted")
-}
-
-// hasKeyFile reports whether the replica's pseudonym key file exists.
-func (s *serveConfig) hasKeyFile() bool {
-	_, err := os.Stat(cmp.Or(s.keyFile, filepath.Join(s.dataDir, "pseudonym.key")))
-	return err == nil && !s.dev
 }
 
 // validate checks the configuration before anything is opened.
