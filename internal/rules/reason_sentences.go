@@ -189,8 +189,8 @@ var ruleSentences = [ruleCount]struct {
 	},
 	ruleTerminal: {
 		says: Sentences{
-			Person: LocalizedText{"It reads from your device, and you haven't agreed to that.",
-				"Es liest von Ihrem Gerät, und dem haben Sie nicht zugestimmt."},
+			Person: LocalizedText{"It reads from your device, and no consent to that is on record.",
+				"Es liest von Ihrem Gerät, und dafür liegt uns keine Einwilligung vor."},
 			Staff: LocalizedText{"Reads from the device, which needs consent.",
 				"Liest vom Gerät, und das braucht eine Einwilligung."},
 			Report: LocalizedText{"it reads from the device, which needs consent",
@@ -225,8 +225,8 @@ var ruleSentences = [ruleCount]struct {
 	},
 	ruleNoCustomer: {
 		says: Sentences{
-			Person: LocalizedText{"You haven't agreed, and the rules for customers aren't met.",
-				"Sie haben nicht zugestimmt, und die Regeln für Kunden sind nicht erfüllt."},
+			Person: LocalizedText{"No consent is on record, and the customer rules aren't met.",
+				"Uns liegt keine Einwilligung vor, und die Regeln für Kunden sind nicht erfüllt."},
 			Staff: LocalizedText{"Something is missing for writing to an existing customer.",
 				"Etwas fehlt, um Bestandskunden anzuschreiben."},
 			Report: LocalizedText{"no consent is recorded, and something is missing for " +
@@ -258,7 +258,8 @@ var ruleSentences = [ruleCount]struct {
 	ruleNoConsent: {
 		about: []event.Kind{event.Withdrawn, event.Refused, event.Objected},
 		says: Sentences{
-			Person: LocalizedText{"You haven't agreed.", "Sie haben nicht zugestimmt."},
+			Person: LocalizedText{"We have no record of your consent.",
+				"Uns liegt keine Einwilligung von Ihnen vor."},
 			Staff:  LocalizedText{"No consent is recorded.", "Keine Einwilligung ist erfasst."},
 			Report: LocalizedText{"no consent is recorded", "keine Einwilligung ist erfasst"},
 		},
@@ -296,7 +297,8 @@ var ruleSentences = [ruleCount]struct {
 	ruleUnconfirmed: {
 		about: []event.Kind{event.Granted},
 		says: Sentences{
-			Person: LocalizedText{"You haven't confirmed it.", "Sie haben es nicht bestätigt."},
+			Person: LocalizedText{"We have no record of your confirmation.",
+				"Uns liegt keine Bestätigung von Ihnen vor."},
 			Staff: LocalizedText{"The subscription wasn't confirmed.",
 				"Die Anmeldung wurde nicht bestätigt."},
 			Report: LocalizedText{"the consent given %s wasn't confirmed",

@@ -202,5 +202,5 @@ func TestPastBeforeErasure(t *testing.T) {
 	b.get(path+"/past?at="+url.QueryEscape(at.UTC().Format(time.RFC3339Nano)), http.StatusOK).
 		mustHave(t, "What was allowed isn&#39;t known")
 	b.get(path+"/allowed/newsletter:email/"+at.UTC().Format(time.RFC3339Nano), http.StatusOK).
-		mustHave(t, "<h1>Not known: entries of that time have been removed since")
+		mustHave(t, "<h1>Not known: the data has been erased since")
 }

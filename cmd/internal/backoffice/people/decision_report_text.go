@@ -6,7 +6,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"time"
 	"unicode"
 	"unicode/utf8"
 
@@ -42,6 +41,9 @@ func (w *Renderer) DecisionReport(r *DecisionReport) *DecisionReportText {
 		Source:  w.source(r.Source),
 		Notes:   then.notes(r),
 		Facts:   w.proof(r),
+	}
+	if at := r.moment(); !at.isExact {
+		text.At = w.eventTime(at)
 	}
 	text.Answer, text.Why = then.answerAndWhy(r)
 
@@ -81,7 +83,7 @@ func (w *Renderer) addForStaff(
 	if recordedAt := born.GetStamp().AsTime(); !r.Allowed && recordedAt.After(r.At) {
 		text.Notes = append(text.Notes, w.dated(words{
 			"The age was only recorded %s.", "Das Alter wurde erst %s erfasst.",
-		}, w.onDay(recordedAt)))
+		}, w.onDay(moment{at: recordedAt, isExact: true})))
 	}
 
 	if r.Policy != nil {
@@ -93,7 +95,12 @@ func (w *Renderer) addForStaff(
 
 // answerAndWhy returns the text for the answer and its reason.
 func (w *Renderer) answerAndWhy(r *DecisionReport) (answer, why string) {
-	switch {
+	switch g := w.unorderedGround(r); {
+	case r.Unknown && r.isErased:
+		return w.say(words{"Not known", "Nicht bekannt"}), w.say(words{
+			"the data has been erased since, apart from any proof that must be kept",
+			"die Daten wurden seitdem gelöscht, bis auf etwaige aufzubewahrende Nachweise",
+		})
 	case r.Unknown:
 		return w.say(words{"Not known", "Nicht bekannt"}), w.say(words{
 			"entries of that time have been removed since, or can't be read",
@@ -101,11 +108,8 @@ func (w *Renderer) answerAndWhy(r *DecisionReport) (answer, why string) {
 		})
 	case r.Unclear:
 		return w.say(words{"Unclear", "Unklar"}), w.why(r)
-	case w.sameDayGround(r).exists():
-		return w.say(words{"Unclear", "Unklar"}), fmt.Sprintf(w.say(words{
-			"an entry of the same day (%s) has no time of day, and may be earlier",
-			"ein Eintrag vom selben Tag (%s) hat keine Uhrzeit und kann früher liegen",
-		}), w.groundName(w.sameDayGround(r)))
+	case g.exists():
+		return w.say(words{"Unclear", "Unklar"}), w.whyUnordered(r, g)
 	case r.Allowed:
 		return w.say(words{"Yes", "Ja"}), w.why(r)
 	case r.Partly:
@@ -121,20 +125,43 @@ func (w *Renderer) answerAndWhy(r *DecisionReport) (answer, why string) {
 	}
 }
 
-// sameDayGround returns a blocking event that has only a day, and that would have denied the
-// report's permission if it happened before the report's time.
-func (w *Renderer) sameDayGround(r *DecisionReport) ground {
-	for _, g := range r.soonAfter {
-		if w.mayPrecede(g.at(), r.At) {
+// unorderedGround returns a blocking event that is stored after the report's time, but that may
+// have come first, and would then have denied the report's permission.
+func (w *Renderer) unorderedGround(r *DecisionReport) ground {
+	at := r.moment()
+	for _, g := range r.later {
+		if w.mayPrecede(momentOf(g.event()), at) {
 			return g
 		}
 	}
 	return ground{}
 }
 
+// whyUnordered returns the reason why it is unknown whether g preceded the report's time.
+func (w *Renderer) whyUnordered(r *DecisionReport, g ground) string {
+	why := words{
+		"the exact time of this use isn't known, so another entry (%s) may be earlier",
+		"die genaue Zeit dieser Nutzung ist nicht bekannt, ein anderer Eintrag (%s) kann daher " +
+			"früher liegen",
+	}
+	switch blocking := momentOf(g.event()); {
+	case blocking.isUndated:
+		why = words{
+			"an entry (%s) has no date of its own, and may be earlier",
+			"ein Eintrag (%s) hat kein eigenes Datum und kann früher liegen",
+		}
+	case w.mayPrecede(blocking, moment{at: r.At, isExact: true}):
+		why = words{
+			"an entry of the same day (%s) has no time of day, and may be earlier",
+			"ein Eintrag vom selben Tag (%s) hat keine Uhrzeit und kann früher liegen",
+		}
+	}
+	return fmt.Sprintf(w.say(why), w.groundName(g))
+}
+
 // whyForPerson returns the reason for a decision as a sentence of a letter.
 func (w *Renderer) whyForPerson(r *DecisionReport) string {
-	if r.Unknown || w.sameDayGround(r).exists() {
+	if r.Unknown || w.unorderedGround(r).exists() {
 		_, why := w.answerAndWhy(r)
 		return capitalize(why) + "."
 	}
@@ -271,17 +298,12 @@ func (w *Renderer) why(r *DecisionReport) string {
 	case r.ground.kind() == event.Withdrawn && r.consentEvent() == nil:
 		reason = words{"the person opted out %s", "die Person hat sich %s abgemeldet"}
 	}
-	if r.IsNow || r.Since.IsZero() {
-		return w.dated(reason, w.onDay(r.Since))
-	}
-	return w.dated(reason, w.before(r.Since, r.At))
-}
 
-func (w *Renderer) onDay(t time.Time) string {
-	if t.IsZero() {
-		return ""
+	since := decidingMoment(r.Since, r.ground, r.consentEvent())
+	if r.IsNow || r.Since.IsZero() {
+		return w.dated(reason, w.onDay(since))
 	}
-	return w.say(words{"on ", "am "}) + w.day(t.In(w.zone))
+	return w.dated(reason, w.before(since, r.moment()))
 }
 
 // dated inserts a time phrase, which may be empty, into a sentence.
@@ -301,7 +323,7 @@ func (w *Renderer) useProof(r *DecisionReport) (facts []Fact) {
 	title := words{"Message or other use", "Nachricht oder andere Nutzung"}
 	for _, recorded := range effectiveEvents(r.Events) {
 		if use := recorded.GetEvent(); use.GetKind() == consentv1.EventKind_EVENT_KIND_USED {
-			at := w.eventTime(use.GetOccurredAt())
+			at := w.eventTime(momentOf(use))
 			parts := append([]string{at}, w.evidence(use.GetEvidence())...)
 			facts = w.appendFact(facts, title, strings.Join(parts, "; "))
 		}
@@ -332,9 +354,9 @@ func (w *Renderer) consentProof(r *DecisionReport) []Fact {
 		return w.appendFact(nil, title, w.say(words{"none is recorded", "keine ist erfasst"}))
 	}
 
-	facts := w.appendFact(nil, title, w.eventTime(given.GetEvent().GetOccurredAt()))
+	facts := w.appendFact(nil, title, w.eventTime(momentOf(given.GetEvent())))
 	if confirmed := r.confirmationOf(given); confirmed != nil {
-		at := w.eventTime(confirmed.GetOccurredAt())
+		at := w.eventTime(momentOf(confirmed))
 		facts = w.appendFact(facts, words{"Confirmed", "Bestätigt"}, at)
 	}
 	evidence := given.GetEvent().GetEvidence()
@@ -378,12 +400,12 @@ func (r *DecisionReport) confirmationOf(given *consentv1.RecordedEvent) *consent
 // groundProof returns the blocking event behind a report under the name of its kind, with its
 // evidence.
 func (w *Renderer) groundProof(r *DecisionReport) []Fact {
-	g := cmp.Or(r.ground, w.sameDayGround(r))
+	g := cmp.Or(r.ground, w.unorderedGround(r))
 	if !g.exists() {
 		return nil
 	}
 
-	at := w.eventTime(g.event().GetOccurredAt())
+	at := w.eventTime(momentOf(g.event()))
 	if g.isElsewhere {
 		at += ", " + w.underAnotherID()
 	}
@@ -447,7 +469,7 @@ func (w *Renderer) PastDecision(v *PastDecision) string {
 			sentence = words{"the person had opted out %s", "die Person hatte sich %s abgemeldet"}
 		}
 
-		why := w.dated(sentence, w.onDay(denial.Since))
+		why := w.dated(sentence, w.onDay(decidingMoment(denial.Since, denial.ground, nil)))
 		if v.isOneOfSeveral {
 			why = w.Permission(denial.Permission) + " (" + why + ")"
 		}

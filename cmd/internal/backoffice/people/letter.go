@@ -227,5 +227,5 @@ func (w *Renderer) hadHappened(g ground) string {
 		sentence = words{"Your data under another address or number had been erased %s.",
 			"Ihre Daten unter einer anderen Adresse oder Nummer waren %s gelöscht worden."}
 	}
-	return w.dated(sentence, w.onDay(g.at().Std()))
+	return w.dated(sentence, w.onDay(momentOf(g.event())))
 }
