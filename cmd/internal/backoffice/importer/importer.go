@@ -238,7 +238,7 @@ func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
 }
 
 // limitEvents handles a row with too many events, for which the server may refuse the whole
-// request. The row keeps its blocking events if they fit, and is otherwise rejected.
+// request. The row keeps as many blocking events as fit, and is rejected if it has none.
 func limitEvents(row *lists.Row) {
 	if len(row.Events) <= backend.MaxRowEvents {
 		return
@@ -249,16 +249,27 @@ func limitEvents(row *lists.Row) {
 	row.Events = slices.DeleteFunc(row.Events, func(e *consentv1.Event) bool {
 		return !isBlocking(e)
 	})
-	switch n := len(row.Events); {
-	case n == 0:
+	if len(row.Events) == 0 {
 		row.Err = err
-	case n <= backend.MaxRowEvents:
-		row.LeftOut = err
-	default:
-		row.Err = err
-		row.Events = nil
-		row.LostOptOut = true
+		return
 	}
+
+	row.LeftOut = err
+	if len(row.Events) <= backend.MaxRowEvents {
+		return
+	}
+
+	// The opt-outs of the row's own id take precedence over their copies for other ids.
+	var own, copies []*consentv1.Event
+	for _, e := range row.Events {
+		if e.GetSubject() == row.Subject {
+			own = append(own, e)
+		} else {
+			copies = append(copies, e)
+		}
+	}
+	row.Events = slices.Concat(own, copies)[:backend.MaxRowEvents]
+	row.LostOptOut = true
 }
 
 // IsRefusal reports whether e's kind alone makes it a blocking event. It is false for erasures and
