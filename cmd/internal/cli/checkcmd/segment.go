@@ -535,7 +535,7 @@ func (s *segment) countRow(row *segmentRow) {
 	s.out.Unusable++
 	s.hasUnusableID = s.hasUnusableID || !row.lacksID()
 	if errors.Is(row.err, listaudit.ErrTooManyAliases) {
-		s.unusable.addShared(row)
+		s.unusable.addShared(row.file, row.line, row.subject)
 		return
 	}
 	s.unusable.add(row.file, row.line, row.err)

@@ -39,10 +39,10 @@ func (u *unusableRows) add(file string, line int, err error) {
 }
 
 // addShared counts a row whose id has too many aliases, and reports the first row of each such id.
-func (u *unusableRows) addShared(row *segmentRow) {
+func (u *unusableRows) addShared(file string, line int, subject string) {
 	u.count++
-	if !u.sharedIDs.IsRepeat(row.subject, row.err) {
-		u.name(row.file, row.line, row.err)
+	if !u.sharedIDs.IsRepeat(subject, listaudit.ErrTooManyAliases) {
+		u.name(file, line, listaudit.ErrTooManyAliases)
 	}
 }
 

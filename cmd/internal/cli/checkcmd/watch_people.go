@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/cmd/internal/backoffice/listaudit"
 	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/api/checkcore"
 	"github.com/consentd/consentd/lists"
@@ -57,12 +56,7 @@ func (all watchPeople) finish(unusable *unusableRows) {
 
 		if aliases := len(p.ids) - 1; aliases > checkcore.MaxPersonAliases {
 			p.unusable = true
-			unusable.addShared(&segmentRow{
-				subject: key,
-				file:    p.file,
-				line:    p.line,
-				err:     listaudit.ErrTooManyAliases,
-			})
+			unusable.addShared(p.file, p.line, key)
 		}
 	}
 }
