@@ -131,6 +131,7 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 	row.Subject = row.Events[0].GetSubject()
 	row.OtherIDs = slices.DeleteFunc(row.OtherIDs,
 		func(id string) bool { return id == row.Subject })
+	delete(row.isOtherID, row.Subject)
 	row.Err = nil
 	row.LeftOut = err
 	row.Undecided = true

@@ -48,6 +48,34 @@ func TestRepeatedColumnsTakeLinearMemory(t *testing.T) {
 	}
 }
 
+// TestGroupingTakesLinearMemory repeats a row, so that each of its ids gets a group.
+func TestGroupingTakesLinearMemory(t *testing.T) {
+	o := exportOptions
+	o.Column = "contact"
+	for name, cell := range map[string]string{"email": "p#@example.org", "phone": "+491511234#"} {
+		cost := func(count int) uint64 {
+			list := repeatedColumns(name, cell, count)
+			_, row, _ := strings.Cut(list, "\n")
+			r := openList(t, o, writeList(t, "list.csv", list+row))
+
+			return allocatedBytes(func() {
+				groups := must[*SubjectGroups](t)(r.GroupBySubject())
+				equal(t, name+": groups", len(groups.subjects), 1+count)
+				for _, row := range readAll(t, r) {
+					events, err := groups.Events(row)
+					noError(t, err)
+					equal(t, name+": events", len(events), 2)
+				}
+			})
+		}
+
+		if small, large := cost(200), cost(2000); large > 13*small {
+			t.Errorf("2,000 columns named %q allocate %d bytes, want under 13 times the %d of 200",
+				name, large, small)
+		}
+	}
+}
+
 // TestRepeatedIDGetsOneCopy guards the opt-out itself, because the server refuses a row with
 // over 64 events.
 func TestRepeatedIDGetsOneCopy(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/consentd/consentd/internal/lib/textfile"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -60,6 +61,8 @@ type Row struct {
 	// LostOptOut is set if the row has, or may have, an opt-out that is missing from Events or has
 	// a mangled id. Err or LeftOut gives the reason.
 	LostOptOut bool
+
+	isOtherID map[string]bool // OtherIDs as a set, because a row may have thousands
 }
 
 // Reader reads the rows of one or several lists. It isn't safe for concurrent use.
@@ -298,7 +301,7 @@ func (r *Reader) nextIn(f *file) error {
 		if err != nil {
 			return err
 		}
-		rows, err := f.rows(countingReader{in, &r.read})
+		rows, err := f.rows(textfile.CountBytes(in, &r.read))
 		if err != nil {
 			return errors.Join(err, in.Close())
 		}

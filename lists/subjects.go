@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"iter"
+	"maps"
 	"slices"
 	"strings"
 	"unicode"
 
+	"github.com/consentd/consentd/internal/api/checkcore"
 	"github.com/consentd/consentd/lists/internal/dialplan"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -397,23 +400,21 @@ type subjectGroup struct {
 	err    error
 }
 
-// maxGroupEvents is the server's limit for one write. No call could evaluate a larger group.
-const maxGroupEvents = 5_000
-
 // ErrTooManyEvents is returned by SubjectGroups.Events for a person with over 5,000 events.
+// That is the server's limit for one write, so no call could evaluate them.
 var ErrTooManyEvents = fmt.Errorf("too many events for this id (over %d): import the list first",
-	maxGroupEvents)
+	checkcore.MaxWriteEvents)
 
 // add appends the events of one of the person's later rows. A group with an error keeps no events,
 // so that a shared id such as "guest" doesn't hold the whole list in memory.
-func (g *subjectGroup) add(row *Row, subject string) {
+func (g *subjectGroup) add(row *Row, events []*consentv1.Event) {
 	if g.err != nil {
 		return
 	}
 
-	g.events = append(g.events, row.eventsOf(subject)...)
+	g.events = append(g.events, events...)
 	g.err = row.groupError()
-	if g.err == nil && len(g.events) > maxGroupEvents {
+	if g.err == nil && len(g.events) > checkcore.MaxWriteEvents {
 		g.err = ErrTooManyEvents
 	}
 	if g.err != nil {
@@ -433,7 +434,7 @@ func (r *Reader) GroupBySubject() (*SubjectGroups, error) {
 	r.options.Unmarked = true // disable Row.Duplicate: the loop below finds duplicates itself
 	defer func() { r.options.Unmarked = unmarked }()
 	return g, r.eachRow(func(row Row) {
-		for _, subject := range row.subjects() {
+		for subject, events := range row.eventsBySubject() {
 			key := maphash.String(r.seed, subject)
 			number, isRepeated := first[key]
 			if !isRepeated {
@@ -445,23 +446,26 @@ func (r *Reader) GroupBySubject() (*SubjectGroups, error) {
 				group = &subjectGroup{first: number}
 				g.subjects[subject] = group
 			}
-			group.add(&row, subject)
+			group.add(&row, events)
 		}
 	})
 }
 
-// subjects returns the distinct normalized ids in a row.
-func (r *Row) subjects() []string {
-	if r.Subject == "" {
-		return nil
-	}
-	subjects := []string{normalizeSubject(r.Subject)}
-	for _, event := range r.Events {
-		if subject := normalizeSubject(event.GetSubject()); !slices.Contains(subjects, subject) {
-			subjects = append(subjects, subject)
+// eventsBySubject yields each normalized id in a row with its events. The row's own id is included
+// even if it has no events. An iterator keeps the map of a usual row off the heap.
+func (r *Row) eventsBySubject() iter.Seq2[string, []*consentv1.Event] {
+	return func(yield func(string, []*consentv1.Event) bool) {
+		if r.Subject == "" {
+			return
 		}
+
+		events := map[string][]*consentv1.Event{normalizeSubject(r.Subject): nil}
+		for _, event := range r.Events {
+			subject := normalizeSubject(event.GetSubject())
+			events[subject] = append(events[subject], event)
+		}
+		maps.All(events)(yield)
 	}
-	return subjects
 }
 
 // addFirst adds a row's events to the group of each person who first appears in that row.
@@ -469,13 +473,13 @@ func (g *SubjectGroups) addFirst(row Row) {
 	if len(g.subjects) == 0 {
 		return
 	}
-	for _, subject := range row.subjects() {
+	for subject, events := range row.eventsBySubject() {
 		group := g.subjects[subject]
 		if group == nil || group.first != row.Number {
 			continue
 		}
 		group.first = 0
-		group.events = append(row.eventsOf(subject), group.events...)
+		group.events = slices.Concat(events, group.events)
 		group.err = cmp.Or(row.groupError(), group.err)
 	}
 }

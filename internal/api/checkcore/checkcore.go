@@ -13,6 +13,9 @@ const (
 	// MaxPersonAliases is the maximum number of aliases that the rows of a list may give one id.
 	// They fill one batch.
 	MaxPersonAliases = MaxQuestions * MaxAliases
+	// MaxWriteEvents is the maximum number of events in a write. It is enough for a person's whole
+	// history.
+	MaxWriteEvents = 5_000
 )
 
 // MaxListIDs is the maximum size of a batch or segment that is treated as online traffic (a "small

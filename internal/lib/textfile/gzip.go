@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 )
 
 // GzipSignature is the start of all gzip files.
@@ -26,8 +25,8 @@ var errGzipRatio = fmt.Errorf("the gzip data expands to over %d times its size: 
 // NewGzipReader returns the decompressed content of all members of a gzip stream. Reading fails
 // once the content so far exceeds the limits above. The errors name the cause and a remedy.
 func NewGzipReader(in io.Reader) (io.Reader, error) {
-	r := &gzipReader{file: io.LimitedReader{R: in, N: math.MaxInt64}}
-	r.packed = bufio.NewReader(&r.file)
+	r := &gzipReader{}
+	r.packed = bufio.NewReader(CountBytes(in, &r.read))
 
 	var err error
 	if r.text, err = gzip.NewReader(r.packed); err != nil {
@@ -37,14 +36,14 @@ func NewGzipReader(in io.Reader) (io.Reader, error) {
 }
 
 type gzipReader struct {
-	file     io.LimitedReader // counts the compressed bytes down
+	read     int64 // compressed bytes, including those that packed buffers
 	packed   *bufio.Reader
 	text     *gzip.Reader
 	unpacked int64
 }
 
 func (r *gzipReader) Read(p []byte) (int, error) {
-	consumed := math.MaxInt64 - r.file.N - int64(r.packed.Buffered())
+	consumed := r.read - int64(r.packed.Buffered())
 	if r.unpacked > max(maxUncheckedGzipBytes, maxGzipRatio*consumed) {
 		return 0, errGzipRatio
 	}

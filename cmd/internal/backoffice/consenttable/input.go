@@ -124,14 +124,3 @@ func decode(file io.Reader, encoding string) (*textfile.Lines, error) {
 	crEndsLine := !bytes.Contains(start, []byte("\n")) && bytes.Contains(start, []byte("\r"))
 	return textfile.NewLines(text, encoding, crEndsLine)
 }
-
-type countingReader struct {
-	io.Reader
-	count *int64
-}
-
-func (r countingReader) Read(p []byte) (int, error) {
-	n, err := r.Reader.Read(p)
-	*r.count += int64(n)
-	return n, err
-}

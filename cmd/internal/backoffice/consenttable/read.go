@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/lists"
@@ -155,7 +156,7 @@ func (r *reader) readFile(ctx context.Context, file int) error {
 	content := open(ctx, r.in.Paths[file], r.in.Stdin)
 	defer content.Close() //nolint:errcheck // read-only
 
-	lines, err := decode(countingReader{content, &r.done}, r.in.Encoding)
+	lines, err := decode(textfile.CountBytes(content, &r.done), r.in.Encoding)
 	if err != nil {
 		return err
 	}

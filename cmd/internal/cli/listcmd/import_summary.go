@@ -82,9 +82,11 @@ func fileOutputs(list *lists.Reader) []fileOutput {
 // newExampleOutput converts a sample row, including only the events for its primary id.
 func newExampleOutput(row *lists.Row) exampleOutput {
 	example := exampleOutput{Line: row.Line, Subject: row.Subject, Events: []exampleEvent{}}
+	otherIDs := slices.Sorted(slices.Values(row.OtherIDs))
 	for _, event := range row.Events {
 		isRepeated := !row.IsCounted(event) && row.OtherChannel(event) == ""
-		if isRepeated || slices.Contains(row.OtherIDs, event.GetSubject()) {
+		_, isOtherID := slices.BinarySearch(otherIDs, event.GetSubject())
+		if isRepeated || isOtherID {
 			continue
 		}
 
