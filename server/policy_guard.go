@@ -96,13 +96,14 @@ func (g *PolicyGuard) reset(ctx context.Context, tenant *policy.Tenant) error {
 		return nil
 	}
 
-	var earlier impact.History
-	if tenant.Policy != nil && impact.NeedsHistory(tenant.Policy, g.Next) {
-		if earlier, err = g.versionsBefore(ctx, current.Version); err != nil {
-			return err
-		}
+	history, err := g.versionsBefore(ctx, current.Version)
+	if err != nil {
+		return err
 	}
-	g.check, err = impact.NewOptOutCheck(tenant, earlier, g.Next)
+	if tenant.Policy != nil {
+		history = append(history, impact.Version{Policy: tenant.Policy, PutAt: current.PutAt})
+	}
+	g.check, err = impact.NewOptOutCheck(tenant, history, g.Next)
 	return err
 }
 
@@ -120,7 +121,7 @@ func (g *PolicyGuard) versionsBefore(ctx context.Context, end int64) (impact.His
 
 		// Like the store, skip a version that this release can't parse.
 		if parsed, err := rules.ParsePolicyBy(stored.Document, stored.Rules); err == nil {
-			history = append(history, parsed)
+			history = append(history, impact.Version{Policy: parsed, PutAt: stored.PutAt})
 		}
 	}
 	return history, nil

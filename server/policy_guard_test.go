@@ -16,6 +16,7 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // scanningNode counts the scans of the guard, and runs a hook after the first one.
@@ -144,8 +145,8 @@ func TestPolicyGuard(t *testing.T) {
 		{"remove, then add", []string{purposes("a", noAds), purposes(), purposes("b", noAds)},
 			objects, onePerson, anyScans},
 		{"remove, add something else, then add", []string{
-			purposes("a", noAds), purposes(), purposes("c", byStatute),
-			purposes("c", byStatute, "b", noAds),
+			purposes("a", noAds), purposes(), purposes("c", byConsent),
+			purposes("c", byConsent, "b", noAds),
 		}, objects, onePerson, anyScans},
 		{"add, then remove", []string{
 			purposes("a", noAds), purposes("a", noAds, "b", noAds), purposes("b", noAds),
@@ -159,7 +160,34 @@ func TestPolicyGuard(t *testing.T) {
 		{"add long after a harmless rename", []string{
 			purposes("a", profiling), purposes("b", profiling),
 			purposes("b", profiling, "c", noAds),
-		}, suppressed, "", noScan},
+		}, suppressed, "", anyScans},
+		{"rename under consent, then another basis",
+			[]string{purposes("a", noAds), purposes("b", byConsent), purposes("b", noAds)},
+			objects, onePerson, anyScans},
+		{"rename to an undocumented interest", []string{
+			purposes("a", noAds),
+			purposes("b", "bases: [legitimate_interest], direct_marketing: false"),
+		}, objects, onePerson, anyScans},
+		{"rename before the objector is a customer", []string{
+			purposes("a", noAds+", relationships: [customer]"),
+			purposes("b", noAds+", relationships: [customer]"),
+		}, objects, onePerson, anyScans},
+		{"remove, then add on another kind of channel",
+			[]string{purposes("a", noAds), purposes(), purposes("b", byStatute+byPost)},
+			objects, onePerson, anyScans},
+		{"remove, and loosen an older purpose",
+			[]string{purposes("a", noAds, "b", byConsent), purposes("b", noAds)},
+			objects, onePerson, anyScans},
+		{"remove without an orphaned opt-out", []string{
+			purposes("a", profiling), purposes("a", profiling, "b", noAds), purposes("b", noAds),
+		}, suppressed, "", anyScans},
+		{"first channel", []string{
+			purposes("a", noAds), purposes("a", noAds, "b", noAds),
+			purposes("a", noAds+byPost, "b", noAds),
+		}, objects, "", anyScans},
+		{"first channel and a new purpose",
+			[]string{purposes("a", noAds), purposes("a", noAds+byPost, "b", noAds)},
+			objects, onePerson, anyScans},
 
 		{"renamed channels keep their opt-outs", []string{
 			purposes("a", noAds+", channels: {web: , post: }"),
@@ -184,6 +212,14 @@ func TestPolicyGuard(t *testing.T) {
 			purposes("a", interest+byPost+", direct_marketing: true"),
 			purposes("a", interest+byPost), purposes("a", noAds+byPost),
 		}, suppressed, onePerson, anyScans},
+		{"marketing key turns false under consent", []string{
+			purposes("a", "bases: [consent], direct_marketing: true"+byPost),
+			purposes("a", byConsent+byPost), purposes("a", noAds+byPost),
+		}, suppressed, onePerson, anyScans},
+		{"contract that the objector lacks", []string{
+			purposes("a", noAds),
+			purposes("a", "bases: [contract], necessary_for_contract: true"),
+		}, objects, onePerson, anyScans},
 		{"exemption from restriction", []string{
 			purposes("a", byStatute),
 			purposes("a", byStatute+", exempt_from: {restriction: storage}"),
@@ -201,9 +237,21 @@ func TestPolicyGuard(t *testing.T) {
 
 		{"Global Privacy Control",
 			[]string{purposes("a", noAds+", gpc: objection"), purposes("a", noAds)},
-			objects, "(the keys gpc and tcf): a", anyScans},
+			objects, "terminal_equipment): a", anyScans},
+		{"rename that drops a signal",
+			[]string{purposes("a", noAds+", gpc: objection"), purposes("b", noAds)},
+			events{objection(anna, "other")}, "terminal_equipment): b", anyScans},
+		{"remove, then add without the signal",
+			[]string{purposes("a", noAds+", gpc: objection"), purposes(), purposes("b", noAds)},
+			events{objection(anna, "other")}, "terminal_equipment): b", anyScans},
+		{"first channel that drops a signal",
+			[]string{purposes("a", noAds+", gpc: objection"), purposes("a", noAds+byPost)},
+			events{objection(anna, "other")}, "terminal_equipment): a/post", anyScans},
+		{"device access", []string{
+			purposes("a", byConsent+", terminal_equipment: true"), purposes("a", byConsent),
+		}, events{oldConsent}, "terminal_equipment): a", anyScans},
 		{"consent strings", []string{purposes("a", withString), purposes("a", byConsent)},
-			events{oldConsent}, "(the keys gpc and tcf): a", anyScans},
+			events{oldConsent}, "terminal_equipment): a", anyScans},
 		{"keep_case is set", []string{purposes(), "keep_case: true\n" + purposes()},
 			events{objection(anna, "other"), grant("bob", "other")},
 			"the records of 2 people, including 1 person who has opted out", anyScans},
@@ -229,6 +277,10 @@ func TestPolicyGuard(t *testing.T) {
 			purposes("a", interest+byPost, "b", interest+byPost+", direct_marketing: true"),
 			purposes("a", noAds+byPost, "b", interest+byPost+", direct_marketing: true"),
 		}, events{suppressed[0], objection("bob", "a/post")}, "", noScan},
+		{"classified after its first channel", []string{
+			purposes("a", interest), purposes("a", interest+", channels: {web: }"),
+			purposes("a", noAds+", channels: {web: }"),
+		}, suppressed, "", anyScans},
 		{"classified signal",
 			[]string{purposes("a", profiling), purposes("a", profiling+", gpc: ignore")},
 			suppressed, "", noScan},
@@ -256,6 +308,26 @@ func TestPolicyGuard(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestPolicyGuardAsksOnce checks that a confirmed opt-out doesn't hold up later additions.
+func TestPolicyGuardAsksOnce(t *testing.T) {
+	t.Parallel()
+	r := newGuardRig(t)
+	object := func(subject string, at *timestamppb.Timestamp) {
+		e := objection(subject, "a")
+		e.OccurredAt = at
+		r.write(t, e)
+	}
+
+	r.mustPut(t, defaultTenant, purposes("a", noAds+", gpc: objection"))
+	object(anna, ago(time.Hour))
+	r.wantRefusal(t, defaultTenant, purposes("b", noAds), "1 person")
+	r.wantRefusal(t, defaultTenant, purposes("b", noAds, "c", noAds), "")
+
+	// Bob uses an old link, so nobody has confirmed that his opt-out is overridden.
+	object("bob", nil)
+	r.wantRefusal(t, defaultTenant, purposes("b", noAds, "c", noAds, "d", noAds), "1 person")
 }
 
 // wantRefusal previews and stores a policy. If want is empty, the policy must need no confirmation.

@@ -2,6 +2,7 @@ package impact
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -15,41 +16,46 @@ import (
 // if NeedsRecords is true, and then call Findings.
 type OptOutCheck struct {
 	predecessors    []*predecessor
-	successors      []*successor
 	ignoringSignals []string // the permissions that stop honoring a signal
 	changesIDs      bool
 
 	records    int64
 	optedOut   int64 // records with any opt-out, counted only if changesIDs is set
 	overridden int64 // records with an opt-out that the new policy overrides
+
+	overriding []string // describes the permissions that override those opt-outs
 }
 
-// predecessor is a permission of an earlier version.
+// predecessor is a permission of an earlier version, with the permissions that may continue it.
 type predecessor struct {
 	permission *policy.Permission
 	decider    rules.BatchDecider
+	next       []*link // the successors to examine in the new policy
+	current    []*link // the successors in the current policy, unless that declares the permission
 
-	// These fields describe the record that is being added.
-	hasOptOut bool // an opt-out of this permission, which may no longer be in effect
-	mayBlock  bool // a prefilter for denies
+	optedOutAt consent.Time // of the record that is being added; may no longer be in effect
 }
 
-// successor is a permission of the new policy that may continue earlier ones.
-type successor struct {
-	permission   *policy.Permission
-	predecessors []*predecessor
-	// overrides is the first predecessor of which an opt-out was overridden, or nil.
-	overrides *predecessor
+// link is a successor that is prepared for reading records.
+type link struct {
+	successor
+	decider rules.BatchDecider
+	putAt   consent.Time // when it became a successor; zero in the new policy
 }
 
-// NewOptOutCheck prepares the check of a tenant's change to next. earlier holds the versions before
-// the tenant's policy, and may be omitted unless NeedsHistory is true. Neither they nor next are
-// bound.
+func newLink(s successor, putAt consent.Time) *link {
+	l := &link{successor: s, putAt: putAt}
+	l.decider.Reset(s.permission, rules.Question{})
+	return l
+}
+
+// NewOptOutCheck prepares the check of a tenant's change to next, which isn't bound. history ends
+// with the tenant's policy, and is empty if there is none.
 func NewOptOutCheck(
-	tenant *policy.Tenant, earlier History, next *policy.Policy,
+	tenant *policy.Tenant, history History, next *policy.Policy,
 ) (*OptOutCheck, error) {
 	c := &OptOutCheck{changesIDs: tenant.KeepsCase() != next.KeepCase}
-	if tenant.Policy == nil {
+	if len(history) == 0 {
 		return c, nil
 	}
 
@@ -57,63 +63,100 @@ func NewOptOutCheck(
 	if err != nil {
 		return nil, err
 	}
-	l := newLineage(append(slices.Clip(earlier), tenant.Policy), next)
+	l := newLineage(history, next)
 
-	// Each permission is compared in the last version that declared it.
-	successors := map[string]*successor{}
-	for index, version := range l.history {
-		endsHere := func(p policy.Permission) bool { return l.lifetimes[p.Name].last == index }
-		if !slices.ContainsFunc(version.Permissions, endsHere) {
-			continue
-		}
-
-		base, _, err := l.baseline(version).Replacing(tenant.Policy).Bind(0, names)
+	byVersion := l.predecessors()
+	for _, index := range slices.Sorted(maps.Keys(byVersion)) {
+		base, _, err := l.baseline(history[index].Policy).Replacing(tenant.Policy).Bind(0, names)
 		if err != nil {
 			return nil, err
 		}
-		for _, p := range version.Permissions {
-			if endsHere(p) {
-				old := base.Permission(p.Name)
-				c.addPredecessor(old, l.successors(old), successors)
-			}
+		for _, name := range slices.Sorted(slices.Values(byVersion[index])) {
+			c.addPredecessor(l, base.Permission(name), index == l.lifetimes[name].last)
 		}
 	}
 	return c, nil
 }
 
 // addPredecessor links a permission to those of its successors that may override its opt-outs.
-// byName indexes c.successors.
-func (c *OptOutCheck) addPredecessor(
-	old *policy.Permission, successors []*policy.Permission, byName map[string]*successor,
-) {
-	var added *predecessor
-	for _, next := range successors {
-		if next.Name == old.Name && ignoresSignals(old, next) {
+// isLast is set if old has the settings with which the permission was last declared.
+func (c *OptOutCheck) addPredecessor(l *lineage, old *policy.Permission, isLast bool) {
+	p := &predecessor{permission: old}
+	p.decider.Reset(old, rules.Question{})
+	if l.current().Permission(old.Name) == nil {
+		for _, s := range l.successors(old, l.current()) {
+			p.current = append(p.current, newLink(s, l.history[s.since].PutAt))
+		}
+	}
+
+	for _, s := range l.successors(old, l.next) {
+		next := s.permission
+		if isLast && p.losesSignalsTo(s, l.next) &&
+			!slices.Contains(c.ignoringSignals, next.Name) {
 			c.ignoringSignals = append(c.ignoringSignals, next.Name)
 		}
-		if !mayOverrideOptOuts(old, next) {
-			continue
-		}
 
-		if added == nil {
-			added = &predecessor{permission: old}
-			added.decider.Reset(old, rules.Question{})
-			c.predecessors = append(c.predecessors, added)
+		var isExamined bool
+		switch known := p.currentLink(next.Name); {
+		case isLast && next.Name == old.Name:
+			isExamined = mayBeLooser(old, next)
+		case needsRecordedConsent(next):
+			// Only the person's own choice can allow it.
+		default:
+			isExamined = known == nil || mayBeLooser(known.permission, next)
 		}
-		s := byName[next.Name]
-		if s == nil {
-			s = &successor{permission: next}
-			byName[next.Name] = s
-			c.successors = append(c.successors, s)
+		if isExamined {
+			p.next = append(p.next, newLink(s, 0))
 		}
-		s.predecessors = append(s.predecessors, added)
+	}
+
+	if len(p.next) > 0 {
+		c.predecessors = append(c.predecessors, p)
 	}
 }
 
-// NeedsRecords reports whether the findings depend on the tenant's records. It is false for an
-// ordinary change, such as a new purpose or title.
+// currentLink returns the successor of that name in the current policy, or nil.
+func (p *predecessor) currentLink(name string) *link {
+	for _, l := range p.current {
+		if l.permission.Name == name {
+			return l
+		}
+	}
+	return nil
+}
+
+// losesSignalsTo reports whether a successor starts to ignore a signal that p honors. pol is
+// the new policy.
+func (p *predecessor) losesSignalsTo(s successor, pol *policy.Policy) bool {
+	old, next := p.permission, s.permission
+	if next.Name != old.Name {
+		next = withStringsOfPurpose(*next, pol)
+	}
+
+	isNew := p.currentLink(next.Name) == nil
+	switch {
+	case isNew && s.relation == heir && ignoresDeviceRefusal(old, next):
+		return true
+	case !ignoresSignals(old, next):
+		return false
+	case isNew && s.relation != later:
+		return true
+	}
+
+	// A current successor that honors the signals is guarded under its own name. One that allows a
+	// use despite them has been confirmed.
+	isSettled := slices.ContainsFunc(p.current, func(l *link) bool {
+		return !ignoresSignals(old, l.permission) || !needsRecordedConsent(l.permission)
+	})
+	// Without the key gpc, the signal is an objection to all profiling, which isn't orphaned.
+	isOrphaned := s.relation != later || !old.GPCByDefault
+	return isOrphaned && !isSettled && !needsRecordedConsent(s.permission)
+}
+
+// NeedsRecords reports whether the findings depend on the tenant's records. It is false for a new
+// title, and for a new purpose unless a permission was ever removed.
 func (c *OptOutCheck) NeedsRecords() bool {
-	return c.changesIDs || len(c.successors) > 0 || len(c.ignoringSignals) > 0
+	return c.changesIDs || len(c.predecessors) > 0 || len(c.ignoringSignals) > 0
 }
 
 // Add examines a person's record.
@@ -123,49 +166,76 @@ func (c *OptOutCheck) Add(r rules.Record, now consent.Time) {
 		c.optedOut++
 	}
 
-	// OptedOutAt omits restrictions, and opt-outs that deny only an unclassified purpose.
-	isRestricted := r.RestrictedAt() != 0
 	for _, p := range c.predecessors {
-		p.hasOptOut = p.decider.OptedOutAt(r, rules.Instant(now)) != 0
-		p.mayBlock = p.hasOptOut || isRestricted || (p.permission.Unclassified && r.HasOptOut())
-	}
-
-	for _, s := range c.successors {
-		if overridden := s.overriddenIn(r, now); overridden != nil {
-			s.overrides = overridden
+		if s := p.newlyOverriddenBy(r, now); s != nil {
 			c.overridden++
+			if text := describe(p.permission, s.permission); !slices.Contains(c.overriding, text) {
+				c.overriding = append(c.overriding, text)
+			}
 			return
 		}
 	}
 }
 
-// overriddenIn returns a predecessor that an opt-out denies although s is allowed, or nil.
-func (s *successor) overriddenIn(r rules.Record, now consent.Time) *predecessor {
-	if !slices.ContainsFunc(s.predecessors, func(p *predecessor) bool { return p.mayBlock }) {
+// newlyOverriddenBy returns a successor in the new policy that overrides an opt-out of p, or nil.
+func (p *predecessor) newlyOverriddenBy(r rules.Record, now consent.Time) *link {
+	// OptedOutAt omits restrictions, and opt-outs that deny only an unclassified purpose.
+	p.optedOutAt = p.decider.OptedOutAt(r, rules.Instant(now))
+	mayBlock := p.optedOutAt != 0 || r.RestrictedAt() != 0 ||
+		(p.permission.Unclassified && r.HasOptOut())
+	if !mayBlock {
 		return nil
 	}
+
+	// Confirmations aren't stored. But a successor that already overrides an opt-out older than
+	// itself has needed one, and that opt-out must not hold up every later addition.
+	isConfirmed := func(l *link) bool {
+		return p.optedOutAt < l.putAt && p.isOverriddenBy(l, r, now)
+	}
+	for _, s := range p.next {
+		if !p.isOverriddenBy(s, r, now) {
+			continue
+		}
+		if slices.ContainsFunc(p.current, isConfirmed) {
+			return nil
+		}
+		if known := p.currentLink(s.permission.Name); known == nil ||
+			!p.isOverriddenBy(known, r, now) {
+			return s
+		}
+	}
+	return nil
+}
+
+// isOverriddenBy reports whether an opt-out denies p, but doesn't stop a successor.
+func (p *predecessor) isOverriddenBy(s *link, r rules.Record, now consent.Time) bool {
+	if s.relation == later && !p.isNamedIn(r) {
+		return false
+	}
+
+	// Anna objects, and isn't a customer yet. She is denied today, but only until she buys.
+	isLost := p.optedOutAt != 0 && !needsRecordedConsent(s.permission) &&
+		s.decider.OptedOutAt(r, rules.Instant(now)) == 0
 
 	questions := Questions()
 	withString := rules.Question{Signal: rules.Signal{Kind: rules.SignalGiven, At: now}}
 	for _, q := range append(questions[:], withString) {
 		after := decide(s.permission, r, q, now)
-		if !after.Allowed {
-			continue
+		if after.Allowed && after.Basis == consent.BasisConsent && q != withString {
+			// A consent to a new name is the person's own choice. No question changes the answer.
+			return p.permission.Name == s.permission.Name && p.denies(r, q, now, true)
 		}
-
-		hasConsent := after.Basis == consent.BasisConsent && q != withString
-		for _, p := range s.predecessors {
-			// A consent to the new name is the person's own choice.
-			isChosen := hasConsent && p.permission.Name != s.permission.Name
-			if p.mayBlock && !isChosen && p.denies(r, q, now, hasConsent) {
-				return p
-			}
-		}
-		if hasConsent {
-			return nil // every other question gets the same answer
+		if (after.Allowed || isLost) && p.denies(r, q, now, false) {
+			return true
 		}
 	}
-	return nil
+	return false
+}
+
+// isNamedIn reports whether the person has opted out of the permission or its purpose by name.
+func (p *predecessor) isNamedIn(r rules.Record) bool {
+	names := r.OptOuts()
+	return slices.Contains(names, p.permission.ID) || slices.Contains(names, p.permission.PurposeID)
 }
 
 // denies reports whether an opt-out denies the permission. hasConsent is set if the new policy
@@ -183,7 +253,7 @@ func (p *predecessor) denies(
 		return false
 	default:
 		// Another reason can hide the opt-out, such as a later consent that lacks its proof.
-		return p.hasOptOut
+		return p.optedOutAt != 0
 	}
 }
 
@@ -208,14 +278,8 @@ func (c *OptOutCheck) Findings() (findings []string) {
 	}
 
 	if c.overridden > 0 {
-		var names []string
-		for _, s := range c.successors {
-			if s.overrides != nil {
-				names = append(names, s.describe())
-			}
-		}
-		findings = append(findings,
-			fmt.Sprintf("would allow %s: %s", optedOutText(c.overridden), listText(names)))
+		findings = append(findings, fmt.Sprintf("would allow %s: %s",
+			optedOutText(c.overridden), listText(c.overriding)))
 	}
 
 	if c.changesIDs {
@@ -226,17 +290,16 @@ func (c *OptOutCheck) Findings() (findings []string) {
 	// Signals arrive with the checks, so their senders can't be counted.
 	if len(c.ignoringSignals) > 0 {
 		findings = append(findings, "would ignore opt-outs through Global Privacy Control or a "+
-			"consent string (the keys gpc and tcf): "+listText(c.ignoringSignals))
+			"consent string (gpc, tcf, terminal_equipment): "+listText(c.ignoringSignals))
 	}
 	return findings
 }
 
-func (s *successor) describe() string {
-	name, old := s.permission.Name, s.overrides.permission.Name
-	if name == old {
-		return name
+func describe(old, next *policy.Permission) string {
+	if next.Name == old.Name {
+		return next.Name
 	}
-	return fmt.Sprintf("%s (after an opt-out of %s, which it may replace)", name, old)
+	return fmt.Sprintf("%s (after an opt-out of %s, which it may replace)", next.Name, old.Name)
 }
 
 func optedOutText(count int64) string {
@@ -247,6 +310,7 @@ func optedOutText(count int64) string {
 }
 
 func listText(names []string) string {
+	names = slices.Sorted(slices.Values(names))
 	if more := len(names) - maxListed; more > 0 {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxListed], ", "), more)
 	}

@@ -1,6 +1,7 @@
 package impact
 
 import (
+	"cmp"
 	"reflect"
 	"slices"
 
@@ -9,22 +10,19 @@ import (
 )
 
 // An opt-out names a permission, so a new policy can lose it in two ways: the permission gets
-// looser settings, or another name takes its place. This file finds both without reading a record.
-// It is free to overestimate, because OptOutCheck then looks for people who are really affected.
+// looser settings, or another name takes its place. Nothing says which name that is, and a rename
+// can take any number of versions. Every permission that came later than a removed one is therefore
+// its successor, however little the two have in common. This file finds them without reading a
+// record, and OptOutCheck then looks for people who are really affected.
 
-// History holds a tenant's policy versions, oldest first. The last one is in effect.
-type History []*policy.Policy
-
-// NeedsHistory reports whether earlier versions than current matter for the change to next.
-func NeedsHistory(current, next *policy.Policy) bool {
-	return len(current.Permissions) != len(next.Permissions) ||
-		slices.ContainsFunc(current.Permissions, func(p policy.Permission) bool {
-			successor := next.Permission(p.Name)
-			return successor == nil || (lacksMarketingKeys(&p) && !lacksMarketingKeys(successor))
-		})
+// Version is a policy that a tenant has had.
+type Version struct {
+	Policy *policy.Policy
+	PutAt  consent.Time
 }
 
-func lacksMarketingKeys(p *policy.Permission) bool { return p.Unclassified || p.MayBeMarketing }
+// History holds a tenant's policy versions, oldest first. The last one is in effect.
+type History []Version
 
 // lifetime holds the indexes of the first and the last version that declare a permission.
 type lifetime struct{ first, last int }
@@ -39,76 +37,129 @@ type lineage struct {
 func newLineage(history History, next *policy.Policy) *lineage {
 	l := &lineage{history: history, next: next, lifetimes: map[string]lifetime{}}
 	for index, version := range history {
-		for i := range version.Permissions {
-			name := version.Permissions[i].Name
-			life, isKnown := l.lifetimes[name]
-			if !isKnown {
-				life.first = index
-			}
-			life.last = index
-			l.lifetimes[name] = life
+		for i := range version.Policy.Permissions {
+			name := version.Policy.Permissions[i].Name
+			l.lifetimes[name] = lifetime{first: min(l.first(name), index), last: index}
 		}
 	}
 	return l
 }
 
-func (l *lineage) current() *policy.Policy { return l.history[len(l.history)-1] }
+func (l *lineage) current() *policy.Policy { return l.history[len(l.history)-1].Policy }
 
-// successors returns the permissions of the new policy that may continue an earlier permission.
-func (l *lineage) successors(old *policy.Permission) (found []*policy.Permission) {
-	if same := l.next.Permission(old.Name); same != nil {
-		return []*policy.Permission{same}
+// first returns the index of the first version that declares a permission. The new policy has the
+// index len(l.history).
+func (l *lineage) first(name string) int {
+	if life, isKnown := l.lifetimes[name]; isKnown {
+		return life.first
+	}
+	return len(l.history)
+}
+
+// added returns the index of the version since which p has been declared with its present bases. A
+// permission that is restored or gets other bases can take over a use, just as a new one can.
+func (l *lineage) added(p *policy.Permission) int {
+	for index, version := range slices.Backward(l.history) {
+		was := version.Policy.Permission(p.Name)
+		if was == nil || !slices.Equal(was.Bases, p.Bases) || was.TCF != p.TCF {
+			return index + 1
+		}
+	}
+	return 0
+}
+
+// predecessors returns the names to compare in each version. Those are the permissions that the
+// version declares last. While a permission needs consent, it can shed opt-outs without allowing
+// anybody, so its earlier settings are compared too.
+func (l *lineage) predecessors() map[int][]string {
+	byVersion := map[int][]string{}
+	for name, life := range l.lifetimes {
+		var following *policy.Permission
+		for index := life.last; index >= life.first; index-- {
+			p := l.history[index].Policy.Permission(name)
+			if p == nil || (following != nil && hasSameSettings(p, following)) {
+				continue
+			}
+
+			byVersion[index] = append(byVersion[index], name)
+			if !needsRecordedConsent(p) {
+				break
+			}
+			following = p
+		}
+	}
+	return byVersion
+}
+
+// relation says how a permission came to succeed another.
+type relation int
+
+const (
+	// A later permission succeeds only the opt-outs that name the removed one. The others, such as
+	// a suppression, aren't orphaned, and apply to every permission according to its own settings.
+	later relation = iota
+	// A replacement was added by the version that removed the old permission.
+	replacement
+	// An heir has the same name, or a name to which decisions carry the opt-outs over.
+	heir
+)
+
+// successor is a permission that may continue an earlier one.
+type successor struct {
+	permission *policy.Permission
+	relation   relation
+	since      int // the index of the first version in which it is a successor
+}
+
+// successors returns the permissions of pol that may continue old. pol is the current or the new
+// policy.
+func (l *lineage) successors(old *policy.Permission, pol *policy.Policy) (found []successor) {
+	if same := pol.Permission(old.Name); same != nil {
+		return []successor{{permission: same, relation: heir}}
 	}
 
 	life := l.lifetimes[old.Name]
-	isRemovedNow := l.current().Permission(old.Name) != nil
-	if !isRemovedNow && l.wasReplaced(old) {
-		return nil
-	}
-
-	var renamed []*policy.Permission
-	for i := range l.next.Permissions {
-		p := &l.next.Permissions[i]
-		isAddedNow := l.current().Permission(p.Name) == nil
-		_, hasNewChannelName := policy.FindScope(p.Renamed, old.ID)
+	removed := life.last + 1
+	for i := range pol.Permissions {
+		p := &pol.Permissions[i]
+		first, added := l.first(p.Name), l.added(p)
+		s := successor{permission: p, since: max(added, removed)}
 		switch {
-		case isAddedNow && hasNewChannelName:
-			// Decisions already follow a renamed channel, so its successor is known.
-			renamed = append(renamed, p)
-		case isAddedNow && isRemovedNow:
-			// A rename in one version can change every other setting too.
-			found = append(found, p)
-		case isAddedNow && resembles(old, p):
-			// An earlier version removed the old name.
-			found = append(found, p)
-		case isRemovedNow && resembles(old, p) && l.lifetimes[p.Name].first > life.first:
-			// An earlier version added the new name.
-			found = append(found, p)
+		case added <= life.first:
+			continue
+		case first > life.first && inherits(p, old):
+			s.relation = heir
+		case first == removed, added == removed:
+			s.relation = replacement
 		}
+		found = append(found, s)
 	}
 
-	if renamed != nil {
-		return renamed
+	// An heir keeps the opt-outs, so only a new purpose that came with it is still in doubt.
+	if slices.ContainsFunc(found, func(s successor) bool { return s.relation == heir }) {
+		found = slices.DeleteFunc(found, func(s successor) bool {
+			bringsPurpose := s.relation == replacement &&
+				!hasPurpose(l.history[life.last].Policy, s.permission.Purpose)
+			return s.relation != heir && !bringsPurpose
+		})
 	}
 	return found
 }
 
-// wasReplaced reports whether a removed permission has had a successor. Its opt-outs were examined
-// then, and must not hold up every later addition.
-func (l *lineage) wasReplaced(old *policy.Permission) bool {
-	for name, life := range l.lifetimes {
-		isLater := life.first > l.lifetimes[old.Name].last
-		if isLater && resembles(old, l.history[life.last].Permission(name)) {
-			return true
-		}
-	}
-	return false
+// inherits reports whether decisions apply the opt-outs of the removed permission old to p. They do
+// after a channel is renamed or dropped, and after a purpose gets its first channel.
+func inherits(p, old *policy.Permission) bool {
+	_, isFormer := policy.FindScope(p.Former, old.ID)
+	return isFormer || (old.Channel == "" && old.PurposeID == p.PurposeID)
 }
 
-// resembles reports whether two permissions can be the same use under different names.
-func resembles(a, b *policy.Permission) bool {
-	return a.Kind == b.Kind && slices.ContainsFunc(a.Bases, b.HasBasis)
+func hasPurpose(pol *policy.Policy, purpose string) bool {
+	return slices.ContainsFunc(pol.Permissions, func(p policy.Permission) bool {
+		return p.Purpose == purpose
+	})
 }
+
+func lacksMarketingKeys(p *policy.Permission) bool { return p.Unclassified || p.MayBeMarketing }
 
 // baseline returns a version with the ordinary changes of the new policy, so that they cause no
 // difference. Those are new permissions, and marketing keys that were missing. The result must be
@@ -127,8 +178,9 @@ func (l *lineage) baseline(version *policy.Policy) *policy.Policy {
 		p := &base.Permissions[i]
 		p.SameAddress = nil // Bind sets it only where the marketing keys call for it
 
-		next := l.next.Permission(p.Name)
-		if next != nil && !lacksMarketingKeys(next) && l.wasNeverClassified(p) {
+		// A name that is gone could have been classified as anything first.
+		next := cmp.Or(l.next.Permission(p.Name), &policy.Permission{})
+		if !lacksMarketingKeys(next) && l.wasNeverClassified(p) {
 			p.Unclassified, p.MayBeMarketing = false, false
 			p.DirectMarketing = next.DirectMarketing
 			p.ProfilingForMarketing = p.ProfilingForMarketing || next.ProfilingForMarketing
@@ -141,25 +193,26 @@ func (l *lineage) baseline(version *policy.Policy) *policy.Policy {
 // wasNeverClassified reports whether a permission lacks its marketing keys, and didn't drop them.
 // Otherwise two versions could turn direct_marketing from true into false unnoticed.
 func (l *lineage) wasNeverClassified(p *policy.Permission) bool {
-	hadKeys := func(version *policy.Policy) bool {
-		was := version.Permission(p.Name)
+	hadKeys := func(version Version) bool {
+		was := version.Policy.Permission(p.Name)
 		return was != nil &&
 			(was.DirectMarketing || (was.ProfilingForMarketing && !p.ProfilingForMarketing))
 	}
 	return lacksMarketingKeys(p) && !slices.ContainsFunc(l.history, hadKeys)
 }
 
-// mayOverrideOptOuts reports whether next may allow a person whom an opt-out denies under old.
-func mayOverrideOptOuts(old, next *policy.Permission) bool {
-	if old.Name != next.Name {
-		return !needsRecordedConsent(next)
-	}
-
+// mayBeLooser reports whether a permission's new version may allow a person whom an opt-out denies
+// under the old one.
+func mayBeLooser(old, next *policy.Permission) bool {
 	// More names whose opt-outs apply only make a permission stricter.
 	keepsNames := containsAll(next.SameAddress, old.SameAddress) &&
 		containsAll(next.Former, old.Former) &&
 		containsAll(next.Renamed, old.Renamed)
-	return !keepsNames || !reflect.DeepEqual(recordSettings(*old), recordSettings(*next))
+	return !keepsNames || !hasSameSettings(old, next)
+}
+
+func hasSameSettings(a, b *policy.Permission) bool {
+	return reflect.DeepEqual(recordSettings(*a), recordSettings(*b))
 }
 
 // needsRecordedConsent reports whether only a consent to this very permission can allow it.
@@ -172,11 +225,12 @@ func containsAll(scopes, subset []policy.ScopeID) bool {
 	})
 }
 
-// recordSettings returns a permission without its texts, its lists of other names, and the settings
-// that apply only to signals.
+// recordSettings returns a permission without its texts, its NameIDs, its lists of other names, and
+// the settings that apply only to signals.
 func recordSettings(p policy.Permission) policy.Permission {
 	p.Titles, p.Descriptions, p.NoticeTexts = nil, nil, nil
 	p.Recipients, p.StoragePeriods, p.Origins = nil, nil, nil
+	p.ID, p.PurposeID, p.ChannelID = 0, 0, 0
 	p.SameAddress, p.Former, p.Renamed = nil, nil, nil
 	p.HonoursGPC, p.GPCByDefault = false, false
 	p.Prepared = policy.Prepared{}
@@ -189,6 +243,24 @@ func ignoresSignals(old, next *policy.Permission) bool {
 	addsKey := old.GPCByDefault && next.ProfilingForMarketing
 	ignoresGPC := old.HonoursGPC && !next.HonoursGPC && !addsKey
 	return ignoresGPC || old.TCF&^next.TCF != 0
+}
+
+// withStringsOfPurpose returns p with the TCF purposes of its sibling channels too. A string
+// that refuses one channel denies the others too, so a purpose can be split into a channel for
+// Europe and one for the US.
+func withStringsOfPurpose(p policy.Permission, pol *policy.Policy) *policy.Permission {
+	for i := range pol.Permissions {
+		if other := &pol.Permissions[i]; other.Purpose == p.Purpose && other.Kind == p.Kind {
+			p.TCF |= other.TCF
+		}
+	}
+	return &p
+}
+
+// ignoresDeviceRefusal reports whether next stops obeying a consent string that refuses access to
+// the device.
+func ignoresDeviceRefusal(old, next *policy.Permission) bool {
+	return old.NeedsDeviceConsent() && !next.NeedsDeviceConsent() && next.TCF == 0
 }
 
 // hasLapsed reports whether a reason denies a consent that no opt-out has canceled.
