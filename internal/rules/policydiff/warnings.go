@@ -41,12 +41,9 @@ func (d *Diff) CountWarnings(counts *consentv1.PutPolicyResponse) (warnings []st
 
 	estimate := counts.GetEstimate()
 	if opened := counts.GetOpened(); opened.GetPeople() > 0 {
-		text := impact.People{Number: opened.GetPeople(), Refused: opened.GetRefused()}.Opening()
+		text := impact.People{Number: opened.GetPeople()}.Opening()
 		if estimate != nil {
 			text = "an estimated " + text
-		}
-		if names := opened.GetRefusedNames(); len(names) > 0 {
-			text += ": " + strings.Join(names, ", ")
 		}
 		warnings = append(warnings, text)
 	} else if estimate != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -160,7 +161,7 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 	}
 
 	out := newApplyOutput(reply, f.dryRun)
-	out.Warnings = cli.FaultOutputs(pol.Warnings)
+	out.Warnings = cli.FaultOutputs(slices.Concat(pol.Warnings, deadBasisWarnings(pol, document)))
 	for _, warning := range out.Warnings {
 		c.Messagef("warning: %s", warning.Format(path))
 	}
@@ -171,6 +172,9 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 			return err
 		}
 		out.warnOfEffects(c, reply)
+		if f.allowOptedOut {
+			out.warnOfOptOuts(c, reply.GetOpened())
+		}
 	}
 
 	if f.reason != "" && !f.dryRun {
@@ -228,6 +232,15 @@ func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicy
 		c.Messagef("warning: once forget_after deletes a record, replay detection no longer " +
 			"covers its events. You also can't add a legal basis to the affected permissions. " +
 			"See docs/retention.md")
+	}
+}
+
+// warnOfOptOuts reports the opt-outs that a confirmed change may override. The server's guard has
+// the exact count, but doesn't run for such a change.
+func (out *applyOutput) warnOfOptOuts(c *cli.Context, opened *consentv1.PeopleCount) {
+	if opened.GetRefused() > 0 {
+		c.Messagef("warning: --allow-opted-out may override the opt-outs of %s: %s",
+			out.countText(opened.GetRefused(), "id"), strings.Join(opened.GetRefusedNames(), ", "))
 	}
 }
 

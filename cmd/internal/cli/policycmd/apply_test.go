@@ -121,6 +121,27 @@ func TestApplyRefusesToAllowOptedOut(t *testing.T) {
 	if got.Code != 1 || !strings.Contains(got.Stderr, refusal) {
 		t.Errorf("policy apply = %+v, want exit code 1, and the refusal", got)
 	}
-	clitest.Must(t, addr, "policy", "apply", renamed, "--allow-opted-out")
+	got = clitest.Ask(t, addr, "policy", "apply", renamed, "--allow-opted-out")
+	wantTexts(t, "stderr", got.Stderr, "may override the opt-outs of 1 id: old\n")
 	clitest.Must(t, addr, "check", "anna", "new")
+
+	// Anna gains a permission, but this change overrides none of her opt-outs.
+	const task = "{bases: [public_task], direct_marketing: false}"
+	got = clitest.Ask(t, addr, "policy", "apply",
+		clitest.WriteFile(t, "policy.yaml", "purposes: {new: "+task+", more: "+task+"}"))
+	wantTexts(t, "stderr", got.Stderr, "warning: 1 person becomes allowed\n")
+	if got.Code != cli.ExitDone || strings.Contains(got.Stderr, "opt-out") {
+		t.Errorf("policy apply of a new purpose = %+v, want success, and no word of opt-outs", got)
+	}
+}
+
+func TestApplyWarnsOfUndocumentedInterest(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+	path := clitest.WriteFile(t, "policy.yaml",
+		"purposes: {stats: {bases: [legitimate_interest], direct_marketing: false}}")
+	for _, flag := range []string{"--dry-run", "--dry-run=false"} {
+		got := clitest.Ask(t, addr, "policy", "apply", path, flag)
+		wantTexts(t, "stderr with "+flag, got.Stderr, "legitimate_interest never allows stats")
+	}
 }

@@ -223,7 +223,10 @@ func testPolicyFileChanges(t *testing.T, ids int) {
 		log.WaitMessage(t, "compared today's decisions")
 	})
 	wantLogged(log, "will fail): old", "everybody without a record becomes allowed: new",
-		"after an earlier opt-out: ads")
+		fmt.Sprintf(`"warning":"%d pe`, ids))
+	if strings.Contains(log, "earlier opt-out") {
+		t.Errorf("log of an accepted change warns of opt-outs:\n%s", log)
+	}
 	got, want := strings.Contains(log, "in the background"), ids > maxRecordsAtStart
 	if got != want {
 		t.Errorf("examined %d ids in the background: %t, want %t", ids, got, want)
