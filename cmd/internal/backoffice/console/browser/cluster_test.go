@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 // TestLostReplica stops one of three replicas and checks that the cluster page reports the failure
@@ -13,7 +15,7 @@ func TestLostReplica(t *testing.T) {
 	skipWithoutChromium(t)
 	s := &shop{t: t, dir: shortDir(t)}
 	s.addCaller("mara.vogel", "officer")
-	s.addCaller("operator", "policy")
+	s.addCaller("operator", "policy,observe")
 	key := filepath.Join(s.dir, "key")
 	if out, err := consentd(t, "keys", "new", key).CombinedOutput(); err != nil {
 		t.Fatalf("keys new failed: %v: %s", err, out)
@@ -31,9 +33,13 @@ func TestLostReplica(t *testing.T) {
 			"127.0.0.1:0", "--join", s.address, "--bootstrap-expect", "3", "--callers", s.callers(),
 			"--pseudonym-key-file", key, "--max-staleness=30s", "--election-timeout=2s")
 	}
-	apply := consentd(t, "policy", "apply", shopFiles+"policy.yaml", "--addr", s.address,
-		"--token-file", s.tokenFile("operator"), "--timeout", "1m")
-	if out, err := apply.CombinedOutput(); err != nil {
+	access := []string{"--addr", s.address, "--token-file", s.tokenFile("operator")}
+	testwait.For(t, "the cluster to form", func() bool {
+		status := append([]string{"cluster", "status"}, access...)
+		return consentd(t, status...).Run() == nil
+	})
+	apply := append([]string{"policy", "apply", shopFiles + "policy.yaml"}, access...)
+	if out, err := consentd(t, apply...).CombinedOutput(); err != nil {
 		t.Fatalf("policy apply failed: %v: %s", err, out)
 	}
 
