@@ -236,3 +236,36 @@ func TestBackfillsOfOneIDAreSerialized(t *testing.T) {
 		})
 	}
 }
+
+// TestRetractionsFitOlderMember sends more retractions than a member of 0.12.0 applies in time.
+func TestRetractionsFitOlderMember(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, leader, follower := newestCluster(t)
+		leader.clusterHealth(t.Context()) // refreshes the reports
+		writeUses(t, leader, "guest", 1000, 0)
+
+		w := grant(t, "guest")
+		w.Events = slices.Repeat(w.Events, 200)
+		for i := range w.Events {
+			use := event.Event{Kind: event.Used, OccurredAt: consent.Time(i + 1)}
+			w.Events[i].Event = event.Event{
+				Kind:       event.Retracted,
+				Retraction: event.Retraction{Of: use.ID(), Reason: "bug", Author: "anna"},
+			}
+		}
+		if _, err := leader.Preview(t.Context(), w); err != nil {
+			t.Errorf("Preview() = %v, want nil", err)
+		}
+
+		old, err := follower.Report(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		old.SharesRetractionFolds = false
+		leader.notes.Record(Peer{ID: follower.dir.NodeID()}, old)
+		if _, err := leader.Write(t.Context(), w); !errors.Is(err, consent.ErrLongHistory) {
+			t.Errorf("Write() with an older member = %v, want ErrLongHistory", err)
+		}
+	})
+}

@@ -58,6 +58,8 @@ type costBudget struct {
 	spent     int
 	refolded  int
 	isLimited bool
+
+	foldsEachRetraction bool // set only in dry runs: see Cost.FoldsEachRetraction
 }
 
 func (b *costBudget) add(cost int) { b.spent += cost }
@@ -80,6 +82,10 @@ type Cost struct {
 	// ids with many events in the write count. Its cost jumps if other commands first extend that
 	// history to MaxUntestedEvents, where batches end: see isBackfill.
 	Reach int
+
+	// FoldsEachRetraction makes Store.FitToBudget charge a full fold per retraction, which is the
+	// cost on a replica of 0.12.0. The caller sets it.
+	FoldsEachRetraction bool
 
 	// keepsDate holds the positions of backdated events that WithArrivalTimes leaves unchanged,
 	// because their id's own history is short. The id may still be in Long because of its links or
@@ -310,6 +316,7 @@ func (s *Store) dryRun(command Command, cost Cost, now consent.Time) error {
 		return err
 	}
 	defer txn.endPreview()
+	txn.budget.foldsEachRetraction = cost.FoldsEachRetraction
 
 	// Only undo and write commands read histories.
 	if command.Import != nil {

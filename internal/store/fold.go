@@ -49,7 +49,8 @@ func (w *eventWriter) fold(f *eventFold) event.Effect {
 	key, ev := f.key, f.event()
 	s := txn.subject(key)
 
-	if run := w.retractions[key]; run != nil && !run.continuesWith(ev, s) {
+	run := w.retractions[key]
+	if run != nil && (txn.budget.foldsEachRetraction || !run.continuesWith(ev, s)) {
 		delete(w.retractions, key)
 	}
 	w.prepareEvent(f, s)

@@ -156,6 +156,8 @@ func (p *Pipeline) tryAdmit(
 		// without reading the history.
 		write = write.WithArrivalTimes(cost)
 	case cost.ReadsLong:
+		// Every member applies the entry, so it must fit the budget on the slowest one.
+		cost.FoldsEachRetraction = !p.replica.AllShareRetractionFolds()
 		write, err = p.store.FitToBudget(command, cost, consent.TimeOf(p.clockMonitor.Time()))
 		if err != nil {
 			return admissionAttempt{}, err
