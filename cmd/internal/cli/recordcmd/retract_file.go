@@ -39,8 +39,8 @@ type target struct {
 	events []targetEvent
 
 	historyLength int
-	readsPerEvent int            // a retraction's share of maxHistoryReads
-	links         []string       // the links in the history that aren't retracted yet
+	readsPerEvent int            // the events that a retraction is expected to fold: see readsOf
+	links         []string       // the links that apply, or that an undo may bring back
 	blockedAt     []consent.Time // the times of the blocking events, including those of linked ids
 }
 
@@ -52,6 +52,11 @@ func (t *target) only(events []targetEvent) []*target {
 	part := *t
 	part.events = events
 	return []*target{&part}
+}
+
+// isUndo reports whether the id's events are retractions: see checkKinds.
+func (t *target) isUndo() bool {
+	return len(t.events) > 0 && t.events[0].kind == consentv1.EventKind_EVENT_KIND_RETRACTED
 }
 
 // where is like only, for the events that meet a condition.
@@ -161,12 +166,15 @@ func (r *fileRetraction) plan(
 	var pending []*target
 	for _, t := range targets {
 		// Undo retractions in reverse order, so that blocking events come back first: see halves.
-		if t.events[0].kind == consentv1.EventKind_EVENT_KIND_RETRACTED {
+		if t.isUndo() {
 			slices.Reverse(t.events)
 		}
 		pending = append(pending, t.where(func(e targetEvent) bool { return !e.isRetracted })...)
 	}
 
+	if err := r.measureLongHistories(ctx, pending); err != nil {
+		return nil, nil, err
+	}
 	groups, err = r.previewAll(ctx, groupBy(pending, possibleLinks), summary)
 	return targets, groups, err
 }
@@ -218,7 +226,8 @@ func lookUp(of linesOfID, history []*consentv1.RecordedEvent) (_ *target, unknow
 		unmatched[line.eventRef] = line
 	}
 
-	t := &target{id: of.id, historyLength: len(history), readsPerEvent: len(history)}
+	// At worst, a retraction is folded with the whole history.
+	t := &target{id: of.id, historyLength: len(history), readsPerEvent: len(history) + 1}
 	for _, recorded := range history {
 		ref := refOf(recorded)
 		line, isListed := unmatched[ref]
@@ -235,11 +244,15 @@ func lookUp(of linesOfID, history []*consentv1.RecordedEvent) (_ *target, unknow
 		if isListed {
 			t.events = append(t.events, event)
 		}
-		if event.link != "" && !event.isRetracted {
-			t.links = append(t.links, event.link)
-		}
 		if event.isBlocking && !event.isRetracted {
 			t.blockedAt = append(t.blockedAt, ref.occurredAt)
+		}
+	}
+
+	for _, recorded := range history {
+		mayApply := recorded.GetRetractedAt() == nil || t.isUndo()
+		if recorded.GetLink() != "" && mayApply {
+			t.links = append(t.links, recorded.GetLink())
 		}
 	}
 

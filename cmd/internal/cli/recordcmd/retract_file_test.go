@@ -153,6 +153,23 @@ func TestRejectedPreviewChangesNothing(t *testing.T) {
 	s.wantRetractions(0, "anna", "ben")
 }
 
+// TestRejectedUndoNamesFirstLine undoes retractions, which are sent in reverse order.
+func TestRejectedUndoNamesFirstLine(t *testing.T) {
+	t.Parallel()
+	s := newBulkShop(t)
+	s.write(grantOf("anna"), grantOf("anna"))
+	s.summary(s.list("", "anna"), "--yes")
+	proxy := s.proxy(func(_ context.Context, request any) error {
+		if _, isWrite := request.(*consentv1.WriteEventsRequest); isWrite {
+			return clitest.StatusError(t, codes.FailedPrecondition, "TOO_MANY_LINKS", "too many")
+		}
+		return nil
+	})
+
+	got := clitest.Ask(t, proxy, s.retractArgs(s.list("RETRACTED", "anna"), "--yes")...)
+	wantResult(t, got, cli.ExitFailed, "wrong.ndjson:1: too many")
+}
+
 func hasEventOf(events []*consentv1.Event, id string) bool {
 	isOfID := func(e *consentv1.Event) bool { return e.GetSubject() == id }
 	return slices.ContainsFunc(events, isOfID)
@@ -267,6 +284,28 @@ func TestRetractFileCountsLinkedIDs(t *testing.T) {
 			wantCounts(t, got, max(gained, 0), max(-gained, 0))
 		})
 	}
+}
+
+// TestUndoKeepsFormerlyLinkedIDsTogether lists a whole batch between the two ids of a link.
+func TestUndoKeepsFormerlyLinkedIDsTogether(t *testing.T) {
+	t.Parallel()
+	s := newBulkShop(t)
+	others := numberedIDs(idsPerBatch)
+	s.writeEach(others, withdrawalOf)
+	s.write(grantOf("anna"), linkOf("anna", "cookie"))
+	s.write(withdrawalOf("cookie"))
+	s.summary(s.list("LINKED", "anna", "cookie")+s.list("", others...), "--yes")
+
+	undo := s.list("RETRACTED", slices.Concat([]string{"anna"}, others, []string{"cookie"})...)
+	proxy := s.proxy(func(_ context.Context, request any) error {
+		events := writtenEvents(request)
+		if hasEventOf(events, "anna") != hasEventOf(events, "cookie") {
+			t.Error("a write has only one id of the link, want both")
+		}
+		return nil
+	})
+	wantCounts(t, clitest.Ask(t, proxy, s.retractArgs(undo, "--yes")...), 0, 1)
+	s.wantAllowed("anna", false)
 }
 
 // wantCounts checks that a retraction has printed exact counts, and no warning.
@@ -433,10 +472,10 @@ func TestRetractFileWritesPersonAtomically(t *testing.T) {
 }
 
 func TestBatchesOf(t *testing.T) {
-	groupOf := func(events, historyLength int) []*target {
-		return []*target{{events: make([]targetEvent, events), historyLength: historyLength}}
+	groupOf := func(events, readsPerEvent int) []*target {
+		return []*target{{events: make([]targetEvent, events), readsPerEvent: readsPerEvent}}
 	}
-	small, long := groupOf(1, 1), groupOf(1, maxBatchReads)
+	small, long := groupOf(1, 2), groupOf(1, maxBatchReads)
 	groups := slices.Repeat([][]*target{small}, idsPerBatch+1)
 
 	var got []int

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 
@@ -23,14 +24,54 @@ const (
 	// maxBatchReads limits the events that the server folds for a batch. Opt-outs wait behind up to
 	// concurrentCalls batches, which together take less time than the writes of an import.
 	maxBatchReads = 200
-	// maxHistoryReads limits the events that the server may fold for a single group. At worst, each
-	// retraction refolds its id's whole history: see raiseLimit.
+	// maxHistoryReads limits the events that the server may fold for a single group.
 	maxHistoryReads = 50_000
 )
 
 // errTooLarge is returned for retractions that don't fit in one write. For a single retraction, it
 // means that the id's history is too long.
 var errTooLarge = errors.New("too many retractions for one write")
+
+// readsOf estimates how many events the server folds for a group's retractions.
+func readsOf(group ...*target) (reads int) {
+	for _, t := range group {
+		reads += len(t.events) * t.readsPerEvent
+	}
+	return reads
+}
+
+// measureLongHistories lowers the readsPerEvent of the ids that would need several writes. Most
+// retractions refold only a few events, but only the server knows which.
+func (r *fileRetraction) measureLongHistories(ctx context.Context, targets []*target) error {
+	isShort := func(t *target) bool { return readsOf(t) <= maxHistoryReads }
+	long := slices.DeleteFunc(slices.Clone(targets), isShort)
+	calls := newPass(r.cli, "measuring long histories", len(long))
+	defer calls.Clear()
+
+	return calls.run(ctx, len(long), func(ctx context.Context, i int) error {
+		long[i].readsPerEvent = r.measuredReads(ctx, long[i])
+		return nil
+	})
+}
+
+// measuredReads returns the readsPerEvent that lets a write have as many of an id's retractions as
+// the server has accepted. The attempts grow in steps, because a server of 0.12.0 would time out
+// before it rejects a much larger one.
+func (r *fileRetraction) measuredReads(ctx context.Context, t *target) int {
+	const growth = 8
+	wanted := min(len(t.events), maxWriteEvents)
+
+	accepted := t.readsPerEvent
+	for size := max(maxHistoryReads/accepted, 1); size < wanted; {
+		size = min(growth*size, wanted)
+		attempt := &target{id: t.id, events: t.events[:size], readsPerEvent: maxHistoryReads / size}
+		if _, err := r.send(ctx, []*target{attempt}, modeValidate); err != nil {
+			break // the preview reports any error that isn't due to the size
+		}
+		accepted = attempt.readsPerEvent
+	}
+	return accepted
+}
 
 // batch is a list of groups.
 type batch [][]*target
@@ -39,11 +80,7 @@ type batch [][]*target
 func batchesOf(groups [][]*target) (batches []batch) {
 	room := 0
 	for _, group := range groups {
-		reads := 0
-		for _, t := range group {
-			reads += len(t.events) * (t.historyLength + len(t.events))
-		}
-
+		reads := readsOf(group...)
 		if reads > room {
 			batches = append(batches, nil)
 			room = maxBatchReads
@@ -115,13 +152,13 @@ type previewPass struct {
 func (p *previewPass) previewBatch(ctx context.Context, b batch) error {
 	if len(b) == 1 {
 		if err := p.previewGroup(ctx, b[0]); err != nil {
-			return lineError(p.cli, p.file, firstLine(b[0]), err)
+			return lineError(p.cli, p.file, firstLine(b[0]...), err)
 		}
 		return nil
 	}
 
 	targets := slices.Concat(b...)
-	response, err := p.send(ctx, targets, true)
+	response, err := p.send(ctx, targets, modeCompare)
 	if err != nil && !p.isRejection(err) {
 		return err
 	}
@@ -138,12 +175,8 @@ func (p *previewPass) previewBatch(ctx context.Context, b batch) error {
 
 // previewGroup adds the effect of a single group to the summary, or divides the group.
 func (p *previewPass) previewGroup(ctx context.Context, group []*target) error {
-	for _, t := range group {
-		p.raiseLimit(ctx, t)
-	}
-
 	parts := groupBy(group, directLinks)
-	response, err := p.send(ctx, group, true)
+	response, err := p.send(ctx, group, modeCompare)
 	if errors.Is(err, errTooLarge) && len(parts) == 1 {
 		if group, err = p.skipLongHistories(ctx, group); err != nil || len(group) == 0 {
 			return err
@@ -152,7 +185,7 @@ func (p *previewPass) previewGroup(ctx context.Context, group []*target) error {
 		// Each preview starts from the current state, so only the first write can be previewed. It
 		// has the whole effect if only the copies of links are left for later.
 		originals, _ := splitCopies(group)
-		response, err = p.send(ctx, originals, true)
+		response, err = p.send(ctx, originals, modeCompare)
 	}
 	if err != nil && !errors.Is(err, errTooLarge) {
 		return err
@@ -167,27 +200,6 @@ func (p *previewPass) previewGroup(ctx context.Context, group []*target) error {
 		p.summary.addPreview(len(group), response.GetComparison())
 	}
 	return nil
-}
-
-// raiseLimit lets a write have as many of an id's retractions as the server accepts in a preview.
-// Most retractions refold only a few events, but only the server knows which. The previews grow in
-// steps, because a server of 0.12.0 would time out before it rejects a much larger one.
-func (r *fileRetraction) raiseLimit(ctx context.Context, t *target) {
-	const growth = 8
-	wanted := min(len(t.events), maxWriteEvents)
-
-	for fitting := max(maxHistoryReads/t.readsPerEvent, 1); fitting < wanted; {
-		fitting = min(growth*fitting, wanted)
-		larger := t.only(t.events[:fitting])
-		_, err := r.server.Write(ctx, &consentv1.WriteEventsRequest{
-			Events:       r.retractions(larger),
-			ValidateOnly: true,
-		})
-		if err != nil { // the group's preview reports any error that isn't due to the size
-			return
-		}
-		t.readsPerEvent = maxHistoryReads / fitting
-	}
 }
 
 // writeGroups writes the retractions of all groups. It continues after a group is rejected, and
@@ -215,7 +227,7 @@ type writePass struct {
 // writeBatch retracts the events of a batch, except for those of rejected groups.
 func (p *writePass) writeBatch(ctx context.Context, b batch) error {
 	if len(b) > 1 {
-		if _, err := p.send(ctx, slices.Concat(b...), false); !p.isRejection(err) {
+		if _, err := p.send(ctx, slices.Concat(b...), modeWrite); !p.isRejection(err) {
 			return err
 		}
 		return b.inHalves(ctx, p.writeBatch)
@@ -228,12 +240,20 @@ func (p *writePass) writeBatch(ctx context.Context, b batch) error {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.rejected[firstLine(b[0])] = err
+	p.rejected[firstLine(b[0]...)] = err
 	return nil
 }
 
-// firstLine returns the line that stands for a group in messages.
-func firstLine(group []*target) int { return group[0].events[0].number }
+// firstLine returns the smallest line number of a group, which stands for it in messages.
+func firstLine(group ...*target) int {
+	first := math.MaxInt
+	for _, t := range group {
+		for _, event := range t.events {
+			first = min(first, event.number)
+		}
+	}
+	return first
+}
 
 // skipLongHistories returns the group without the ids whose histories are too long. One retraction
 // shows whether an id's history is too long for any.
@@ -241,7 +261,7 @@ func (r *fileRetraction) skipLongHistories(
 	ctx context.Context, group []*target,
 ) (rest []*target, _ error) {
 	for _, t := range group {
-		switch _, err := r.send(ctx, t.only(t.events[:1]), true); {
+		switch _, err := r.send(ctx, t.only(t.events[:1]), modeCompare); {
 		case err == nil:
 			rest = append(rest, t)
 		case errors.Is(err, errTooLarge):
@@ -259,7 +279,7 @@ func (r *fileRetraction) write(ctx context.Context, group []*target) error {
 	if group = r.skipped.filter(group); len(group) == 0 {
 		return nil
 	}
-	if _, err := r.send(ctx, group, false); !errors.Is(err, errTooLarge) {
+	if _, err := r.send(ctx, group, modeWrite); !errors.Is(err, errTooLarge) {
 		return err
 	}
 
@@ -322,25 +342,30 @@ func halves(group []*target) (first, second []*target) {
 	return group[0].only(events[:middle]), group[0].only(events[middle:])
 }
 
+// sendMode says what the server does with a request.
+type sendMode int
+
+const (
+	modeWrite    sendMode = iota
+	modeValidate          // write nothing
+	modeCompare           // write nothing, and return the answers that would change
+)
+
 // send writes or previews the retractions of some ids in one request. The SDK retries it during a
 // failover or an overload. send returns errTooLarge if the retractions don't fit.
 func (r *fileRetraction) send(
-	ctx context.Context, group []*target, isPreview bool,
+	ctx context.Context, group []*target, mode sendMode,
 ) (*consentv1.WriteEventsResponse, error) {
-	reads := 0
-	for _, t := range group {
-		reads += len(t.events) * t.readsPerEvent
-	}
 	events := r.retractions(group)
 	isDivisible := len(events) > 1
-	if isDivisible && (len(events) > maxWriteEvents || reads > maxHistoryReads) {
+	if isDivisible && (len(events) > maxWriteEvents || readsOf(group...) > maxHistoryReads) {
 		return nil, errTooLarge
 	}
 
 	response, err := r.server.Write(ctx, &consentv1.WriteEventsRequest{
 		Events:       events,
-		ValidateOnly: isPreview,
-		Compare:      isPreview,
+		ValidateOnly: mode != modeWrite,
+		Compare:      mode == modeCompare,
 	})
 	if errors.Is(err, consent.ErrLongHistory) {
 		return nil, errTooLarge

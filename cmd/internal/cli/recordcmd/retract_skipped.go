@@ -1,7 +1,6 @@
 package recordcmd
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -62,11 +61,8 @@ func (s *skippedEvents) report(c *cli.Context, file string) error {
 
 	for _, id := range slices.Sorted(maps.Keys(s.byID)) {
 		t := s.byID[id]
-		first := slices.MinFunc(t.events, func(a, b targetEvent) int {
-			return cmp.Compare(a.number, b.number)
-		})
 		c.Messagef("%s:%d: skipped %s of %s, whose history is too long for retractions "+
-			"(HISTORY_TOO_LONG)", file, first.number, wording.CountOf(len(t.events), "event"),
+			"(HISTORY_TOO_LONG)", file, firstLine(t), wording.CountOf(len(t.events), "event"),
 			wording.ShellQuote(id))
 		printRemedies(c, t)
 	}
