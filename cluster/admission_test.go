@@ -246,12 +246,16 @@ func TestRetractionsFitOlderMember(t *testing.T) {
 		writeUses(t, leader, "guest", 1000, 0)
 
 		w := grant(t, "guest")
-		w.Events = slices.Repeat(w.Events, 200)
-		for i := range w.Events {
-			use := event.Event{Kind: event.Used, OccurredAt: consent.Time(i + 1)}
+		key := leader.pseudonyms.Of(w.Tenant, "guest")
+		uses, _, err := leader.store.History(key, backend.HistoryPage{Limit: 200})
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.Events = slices.Repeat(w.Events, len(uses))
+		for i, use := range uses {
 			w.Events[i].Event = event.Event{
 				Kind:       event.Retracted,
-				Retraction: event.Retraction{Of: use.ID(), Reason: "bug", Author: "anna"},
+				Retraction: event.Retraction{Of: use.Event.ID(), Reason: "bug", Author: "anna"},
 			}
 		}
 		if _, err := leader.Preview(t.Context(), w); err != nil {

@@ -333,6 +333,29 @@ func (s *Store) dryRun(command Command, cost Cost, now consent.Time) error {
 	return txn.err
 }
 
+// PaceRetractions takes about as long as a replica of 0.12.0 takes to apply a write's retractions.
+// It dry-runs them with a full fold for each, but without a limit, so it rejects no write for its
+// cost. It is for writes that don't need FitToBudget.
+func (s *Store) PaceRetractions(command Command, now consent.Time) error {
+	isRetraction := func(keyed KeyedEvent) bool { return keyed.Event.Kind == event.Retracted }
+	if !slices.ContainsFunc(command.Write.Events, isRetraction) {
+		return nil
+	}
+
+	txn, err := s.beginDryRun(now, command.Rules)
+	if err != nil {
+		return err
+	}
+	defer txn.endPreview()
+	txn.budget = costBudget{foldsEachRetraction: true}
+
+	write := *command.Write
+	write.Events = slices.Clone(write.Events)
+	txn.collectRetractions(&write)
+	_, _ = writeEvents(txn, &write) // the state machine will return the same error
+	return nil
+}
+
 // writeLongHistories dry-runs the potentially expensive events of a write: those that may read long
 // histories, and links, which may connect other ids to such histories.
 func writeLongHistories(txn *entryTxn, write WriteCommand, cost Cost) {

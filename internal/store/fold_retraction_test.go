@@ -62,6 +62,9 @@ func TestDryRunFoldsEachRetraction(t *testing.T) {
 		if _, err := l.store.FitToBudget(c, cost, l.stamp+second); !errors.Is(err, want) {
 			t.Errorf("FitToBudget(%d retractions) = %v, want %v", n, err, want)
 		}
+		if err := l.store.PaceRetractions(c, l.stamp+second); err != nil {
+			t.Errorf("PaceRetractions(%d retractions) = %v, want nil", n, err)
+		}
 	}
 }
 
