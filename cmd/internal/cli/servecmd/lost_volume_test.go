@@ -2,6 +2,7 @@ package servecmd
 
 import (
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -49,6 +50,28 @@ func TestStandaloneReplicaLosesVolume(t *testing.T) {
 
 	clitest.Plain.Replica(t, empty, key).Stop(t) // applies the policy
 	start("restart after policy apply", true, empty)
+}
+
+func TestAnotherTenantsPolicyEndsNoLoss(t *testing.T) {
+	t.Parallel()
+	key := "--pseudonym-key-file=" + clitest.WriteFile(t, "key", strings.Repeat("5a", 32)+"\n")
+	policy := clitest.WriteFile(t, "other.yaml", "purposes: {statistics: {bases: [consent]}}")
+	addr := "unix://" + filepath.Join(clitest.ShortDir(t), "s.sock")
+	dir := t.TempDir()
+
+	for range 2 {
+		p := clitest.Plain.StartReplica(t, addr, dir, key)
+		p.WaitListening(t)
+		if answersChecks(t, addr) {
+			t.Error("the replica answers checks from --policy, want an error")
+		}
+
+		got := clitest.Ask(t, addr, "policy", "apply", policy, "--tenant", "other")
+		if got.Code != cli.ExitDone {
+			t.Fatalf("policy apply = %+v, want success", got)
+		}
+		p.Stop(t)
+	}
 }
 
 // answersChecks reports whether a replica decides a permission of the shop's policy.

@@ -101,7 +101,8 @@ func (f *policyFile) applyIfDue(ctx context.Context) error {
 	return f.apply(ctx, newest, decision.why)
 }
 
-// skipIfEmpty reports whether no tenant has a policy, and then logs that the file is ignored.
+// skipIfEmpty reports whether no tenant has a policy, or had one when the file was first ignored.
+// It then logs that the file is ignored.
 //
 // A cluster with an existing key may have lost its volumes, and a policy would then allow everybody
 // who has objected. Only an operator can tell that from a first start. The condition depends on the
@@ -111,7 +112,11 @@ func (f *policyFile) skipIfEmpty(ctx context.Context) (isEmpty bool, err error) 
 	if err != nil {
 		return false, err
 	}
-	if view.HasPolicy() {
+
+	// A policy for another tenant doesn't bring this tenant's opt-outs back.
+	note, found, err := f.node.PolicyNote(f.tenant)
+	mayHaveBeenIgnored := err != nil || found && note.Version == 0
+	if view.HasPolicy() && !mayHaveBeenIgnored {
 		return false, nil
 	}
 
