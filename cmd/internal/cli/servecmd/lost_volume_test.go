@@ -54,7 +54,7 @@ func TestStandaloneReplicaLosesVolume(t *testing.T) {
 
 func TestAnotherTenantsPolicyEndsNoLoss(t *testing.T) {
 	t.Parallel()
-	key := "--pseudonym-key-file=" + clitest.WriteFile(t, "key", strings.Repeat("5a", 32)+"\n")
+	key := "--pseudonym-key-file=" + clitest.WriteFile(t, "key", strings.Repeat("5a", 16)+"\n")
 	policy := clitest.WriteFile(t, "other.yaml", "purposes: {statistics: {bases: [consent]}}")
 	addr := "unix://" + filepath.Join(clitest.ShortDir(t), "s.sock")
 	dir := t.TempDir()
