@@ -21,9 +21,11 @@ import (
 // a group that is too large on its own is split.
 
 const (
-	// maxBatchReads limits the events that the server folds for a batch. Opt-outs wait behind up to
-	// concurrentCalls batches, which together take less time than the writes of an import.
+	// maxBatchReads limits the events that the server folds for a batch.
 	maxBatchReads = 200
+	// concurrentBatches limits the writes or previews that an opt-out can wait behind. Together
+	// they take no longer than the writes of an import.
+	concurrentBatches = 2
 	// maxHistoryReads limits the events that the server may fold for a single group.
 	maxHistoryReads = 50_000
 )
@@ -100,12 +102,13 @@ func (b batch) inHalves(ctx context.Context, f func(context.Context, batch) erro
 	return f(ctx, b[len(b)/2:])
 }
 
-// runBatches calls f for each batch of the groups, and shows the progress under a label.
+// runBatches calls f concurrently for the groups' batches, and shows the progress under a label.
 func (r *fileRetraction) runBatches(
 	ctx context.Context, label string, groups [][]*target, f func(context.Context, batch) error,
 ) error {
 	batches := batchesOf(groups)
 	calls := newPass(r.cli, label, len(batches))
+	calls.concurrency = concurrentBatches
 	defer calls.Clear()
 
 	return calls.run(ctx, len(batches), func(ctx context.Context, i int) error {

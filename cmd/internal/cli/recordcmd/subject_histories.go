@@ -331,17 +331,23 @@ type pass struct {
 	*cli.Progress
 	label       string
 	done, total int64
+	concurrency int
 }
 
 func newPass(c *cli.Context, label string, total int) *pass {
-	return &pass{Progress: c.NewProgress(), label: label, total: int64(total)}
+	return &pass{
+		Progress:    c.NewProgress(),
+		label:       label,
+		total:       int64(total),
+		concurrency: concurrentCalls,
+	}
 }
 
 // run calls f concurrently for the next n items, with indexes from 0. It stops at the first error,
 // and returns nil only if every call has succeeded.
 func (p *pass) run(ctx context.Context, n int, f func(context.Context, int) error) error {
 	calls, callCtx := errgroup.WithContext(ctx)
-	calls.SetLimit(concurrentCalls)
+	calls.SetLimit(p.concurrency)
 	for i := 0; i < n && callCtx.Err() == nil; i++ {
 		calls.Go(func() error { return f(callCtx, i) })
 		p.done++
