@@ -124,12 +124,15 @@ func (l *lineage) successors(old *policy.Permission, pol *policy.Policy) (found 
 		p := &pol.Permissions[i]
 		first, added := l.first(p.Name), l.added(p)
 		s := successor{permission: p, since: max(added, removed)}
+
+		// An existing permission that now needs the person's own consent has only become stricter.
+		takesOver := first == removed || (added == removed && !needsRecordedConsent(p))
 		switch {
 		case added <= life.first:
 			continue
 		case first > life.first && inherits(p, old):
 			s.relation = heir
-		case first == removed, added == removed:
+		case takesOver:
 			s.relation = replacement
 		}
 		found = append(found, s)
