@@ -86,9 +86,10 @@ func TestBenchRemoveKeepsRealOptOuts(t *testing.T) {
 	// This tenant temporarily had a real policy.
 	writeTestData(t, addr, "reused")
 	own := clitest.WriteFile(t, "bench.yaml", benchPolicy(t, addr, "reused").GetDocument())
-	in("reused", "policy", "apply", clitest.ShopPolicy)
+	in("reused", "policy", "apply", clitest.ShopPolicy, "--allow-opted-out")
 	object("reused")
-	in("reused", "policy", "apply", own, "--reason", benchPolicy(t, addr, "default").GetReason())
+	in("reused", "policy", "apply", own, "--allow-opted-out",
+		"--reason", benchPolicy(t, addr, "default").GetReason())
 
 	for _, tenant := range []string{"early", "default", "reused"} {
 		removed := clitest.Ask(t, addr, "bench", "--addr", addr, "--tenant", tenant, "--remove")
