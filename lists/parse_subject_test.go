@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/google/go-cmp/cmp"
 	"github.com/nyaruka/phonenumbers/v2"
 	"pgregory.net/rapid"
@@ -145,7 +146,7 @@ func TestParseSubject(t *testing.T) {
 // TestParseSubjectReadsNationalFormats types random mobile numbers as each country writes them.
 func TestParseSubjectReadsNationalFormats(t *testing.T) {
 	t.Parallel()
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		mobile := rapid.SampledFrom([]struct{ country, pattern string }{
 			{"ES", `\+3469[0-9]{7}`},
 			{"IT", `\+39377[0-9]{7}`},

@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/rules/version"
+	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
 
@@ -93,7 +94,7 @@ var anyBases = append(slices.Clip(objectable),
 // TestEveryRenameIsRefused applies random policies. Once the purpose that a person has objected to
 // is gone, nothing may allow them without a refusal on the way.
 func TestEveryRenameIsRefused(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		g, purposes := newObjector(t)
 		for range 8 {
 			for range rapid.IntRange(1, 2).Draw(t, "edits") {
@@ -119,7 +120,7 @@ func TestEveryRenameIsRefused(t *testing.T) {
 
 // TestOrdinaryChangesPass adds and classifies purposes, at random after a confirmed rename.
 func TestOrdinaryChangesPass(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	testrapid.Check(t, func(t *rapid.T) {
 		g, purposes := newObjector(t)
 		if rapid.Bool().Draw(t, "renamed") {
 			purposes = map[string]string{"b": drawSettings(t, objectable[:4])}

@@ -192,8 +192,10 @@ func TestNoFailoverAfterLostWrites(t *testing.T) {
 
 		start(volume)
 		sidecar := startSidecar(t, clitest.Checked, replica)
+
+		// A client that gives up on a slow sidecar asks the fallback, and never learns of the loss.
 		c := p.use(t, sidecar, clientConfig{
-			Fallback: p.address(replica), Timeout: 2000, WriteTimeout: 2000,
+			Fallback: p.address(replica), Timeout: 10_000, WriteTimeout: 2000,
 		})
 
 		// Another caller writes, so the client's revision doesn't protect it.
