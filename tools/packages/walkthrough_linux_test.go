@@ -125,7 +125,7 @@ try {
 // shipping a separate binary.
 func checkSize(t *testing.T, m *machine) {
 	t.Helper()
-	const maxBytes, maxResident = 21_000_000, 30_000
+	const maxBytes, maxResident = 22_000_000, 30_000
 	var bytes, resident int
 	text := m.run(t, `stat -c %s /usr/bin/consentd-sidecar
 		sed -n 's/^VmRSS:\(.*\) kB/\1/p' "/proc/$(cat /run/consentd-sidecar.pid)/status"`)

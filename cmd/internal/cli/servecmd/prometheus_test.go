@@ -170,13 +170,17 @@ func checkDashboard(t *testing.T, p prometheusServer) {
 	var withData []string
 	for _, panel := range panels {
 		for _, target := range panel.Targets {
-			samples := p.query(t, variables.Replace(target.Expr))
-			if len(samples) > 0 {
+			query := variables.Replace(target.Expr)
+			if len(p.query(t, query)) > 0 {
 				withData = append(withData, panel.Title)
 			}
-			if panel.Title == "Failed calls" && len(samples) > 0 {
-				t.Errorf("\"Failed calls\" panel on a healthy cluster = %v, want no samples",
-					samples)
+			if panel.Title != "Failed calls" {
+				continue
+			}
+
+			// The setup's repeated policy fails before the first scrape, so its rate is zero.
+			if failed := p.query(t, "("+query+") > 0"); len(failed) > 0 {
+				t.Errorf("\"Failed calls\" panel on a healthy cluster = %v, want none", failed)
 			}
 		}
 	}
