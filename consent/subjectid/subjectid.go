@@ -111,8 +111,7 @@ func hasSpace(text string) bool {
 // also returns nil if the input isn't an address, or its canonical form is too long for an id.
 //
 // The result is deterministic across replicas, because Unicode never changes the normal form of an
-// assigned character. Versions of package norm differ only for characters that the older one
-// doesn't know.
+// assigned character, and convertStable keeps the newer characters.
 func addressForms(address string) []string {
 	if !isInternational(address) || !utf8.ValidString(address) {
 		return nil
@@ -128,12 +127,12 @@ func addressForms(address string) []string {
 			forms = append(forms, form)
 		}
 	}
-	add(norm.NFD.String(canonical))
+	add(convertStable(canonical, norm.NFD.String))
 	if encoded != "" {
 		add(name + "@" + encoded)
-		add(norm.NFD.String(name) + "@" + encoded)
+		add(convertStable(name, norm.NFD.String) + "@" + encoded)
 	}
-	add(strings.ToLower(address))
+	add(convertStable(address, strings.ToLower))
 	return forms
 }
 
@@ -181,7 +180,7 @@ func canonicalAddress(address string) string {
 			return canonical
 		}
 	}
-	return strings.ToLower(address)
+	return convertStable(address, strings.ToLower)
 }
 
 // isCanonicalAddress reports whether an address is still a valid id after normalization, which can
@@ -338,14 +337,18 @@ func canonicalParts(address string) (name, host, encoded string) {
 // lowercasing, because some pairs of code points compose only in lowercase. İ becomes i, even if
 // its dot is a separate code point.
 func lowerNFC(text string) string {
-	lower := norm.NFC.String(strings.ToLower(norm.NFC.String(text)))
+	lower := convertStable(text, func(part string) string {
+		return norm.NFC.String(strings.ToLower(norm.NFC.String(part)))
+	})
 	return strings.ReplaceAll(lower, "i\u0307", "i")
 }
+
+// firstMark is the lowest combining character.
+const firstMark = '\u0300'
 
 // lowerLatin is a fast path for lowercasing text whose code points are all below U+0300. Such text
 // is always in NFC. isLatin is false for any other text.
 func lowerLatin(text string) (lower string, isLatin bool) {
-	const firstMark = '\u0300'
 	var space [64]byte
 	changed, copied := space[:0], 0
 	for i, r := range text {

@@ -26,6 +26,11 @@ func TestNormalize(t *testing.T) {
 		{"an umlaut in two code points", "ju\u0308rgen@x.de", false, "jürgen@x.de", true},
 		{"an international domain in ASCII", "Anna@xn--Mller-kva.de", false,
 			"anna@müller.de", true},
+		{"a capital of Unicode 16", "A\ua7cb@X.de", false, "a\ua7cb@x.de", true},
+		{"a capital of Unicode 17", "\U00016ea0@X.de", false, "\U00016ea0@x.de", true},
+		{"a composition of Unicode 16", "\U000105d2\u0307U\u0308@x.de", false,
+			"\U000105d2\u0307ü@x.de", true},
+		{"a mark of Unicode 16", "a\u0897\u0323@x.de", false, "a\u0897\u0323@x.de", true},
 		{"no international domain", "anna@xn--.de", false, "anna@xn--.de", true},
 		{"an id that is no address", "xn--mller-kva", false, "xn--mller-kva", true},
 		{"an international domain, kept", "anna@xn--mller-kva.de", true,
@@ -229,7 +234,7 @@ func TestAddressForms(t *testing.T) {
 func TestCanonicalAddressOfEveryLetter(t *testing.T) {
 	var letters []rune
 	for r := rune(0x80); r <= unicode.MaxRune; r++ {
-		if unicode.IsLetter(r) {
+		if unicode.IsLetter(r) && !isNewer(r) {
 			letters = append(letters, r)
 		}
 	}
