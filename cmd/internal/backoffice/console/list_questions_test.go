@@ -47,9 +47,9 @@ func (p reply) fieldLabeled(tb testing.TB, text string) string {
 }
 
 // TestManyRemarksAreAnsweredAtOnce answers a column of distinct remarks in one form. A third of
-// them look like opt-outs, and the user marks one more.
+// them look like opt-outs, and the user marks one more. The test isn't parallel, because the large
+// list needs seconds of CPU time, and would time out beside all other tests.
 func TestManyRemarksAreAnsweredAtOnce(t *testing.T) {
-	t.Parallel()
 	for _, rows := range []int{3000, 30_000} {
 		t.Run(fmt.Sprint(rows), func(t *testing.T) {
 			if rows > 3000 {
