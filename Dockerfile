@@ -1,6 +1,6 @@
 # Builds the image from a checkout, with nothing but Docker: docker build -t consentd .
 # The image has the same layout, user and entry point as the one that "make packages" builds.
-FROM golang:1.26 AS build
+FROM golang:1.27 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

@@ -9,18 +9,18 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/testrace"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 )
 
-func newRequestID() backend.RequestID { return backend.RequestID(uuid.Must(uuid.NewV7())) }
+func newRequestID() backend.RequestID { return backend.RequestID(uuid.NewV7()) }
 
 // BenchmarkCheck compares Check on a replica, a sidecar cache hit, and an empty handler that
 // decodes the same messages. It uses both an in-memory transport and a Unix socket. Client and

@@ -15,8 +15,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"golang.org/x/sys/unix"
 
 	"github.com/consentd/consentd/internal/test/testca"
@@ -103,7 +103,7 @@ func startHTTPReplicaEvenIfShort(b *testing.B) *httpReplica {
 	r.awaitReady()
 
 	for range languageSubjects {
-		r.ids = append(r.ids, uuid.NewString())
+		r.ids = append(r.ids, uuid.New().String())
 	}
 	r.allowEven(b, r.ids)
 	return r

@@ -5,8 +5,7 @@ package bench_test
 import (
 	"sync/atomic"
 	"testing"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/consentd/consentd/client"
 )
@@ -42,7 +41,7 @@ func newVisitorsCPU(b *testing.B, unit string, servers ...*process) side {
 		before := preciseCPU(b, pids)
 		rate(b, 64, func(_, _ int) error {
 			checks.Add(1)
-			question := client.Question{Subject: uuid.NewString(), Permission: permission}
+			question := client.Question{Subject: uuid.New().String(), Permission: permission}
 			_, err := c.Check(b.Context(), question)
 			return err
 		})

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"uuid"
 
-	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/consentd/consentd/bench"
@@ -44,7 +44,7 @@ func BenchmarkSidecarPaths(b *testing.B) {
 	runConcurrently(b, "json-stream", 1, checksPerLine, sendLine)
 
 	// Many concurrent Go SDK callers send checks that all miss the cache.
-	runConcurrently(b, "misses", 64, 1, func() error { return check(uuid.NewString()) })
+	runConcurrently(b, "misses", 64, 1, func() error { return check(uuid.New().String()) })
 }
 
 // runConcurrently is like runCalls, but supports concurrent callers and multiple checks per call.

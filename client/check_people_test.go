@@ -11,13 +11,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/api/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/go-cmp/cmp"
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
@@ -88,7 +88,7 @@ func TestCheckPeople(t *testing.T) {
 func TestPeopleWithCase(t *testing.T) {
 	r := newFixture(t, 1)
 	if _, _, err := r.node.PutPolicy(t.Context(), backend.PolicyPut{
-		Tenant: "cased", RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
+		Tenant: "cased", RequestID: backend.RequestID(uuid.NewV7()),
 		Document: []byte("keep_case: true\npurposes:\n  storage: {bases: [consent]}\n"),
 	}); err != nil {
 		t.Fatal(err)

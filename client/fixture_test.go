@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
@@ -17,7 +18,6 @@ import (
 	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
-	"github.com/google/uuid"
 	"go.uber.org/goleak"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health"
@@ -248,7 +248,7 @@ func (r *fixture) fill(tb testing.TB) {
 	}
 	for _, tenant := range []string{defaultTenant, "other"} {
 		put := backend.PolicyPut{
-			Tenant: tenant, RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
+			Tenant: tenant, RequestID: backend.RequestID(uuid.NewV7()),
 			Document: document,
 		}
 		if _, _, err := r.node.PutPolicy(tb.Context(), put); err != nil {
@@ -257,7 +257,7 @@ func (r *fixture) fill(tb testing.TB) {
 	}
 	scope, at := event.Scope{Permissions: []string{newsletter}}, time.Now().Add(-time.Hour)
 	_, err = r.node.Write(tb.Context(), backend.Write{
-		Tenant: defaultTenant, RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
+		Tenant: defaultTenant, RequestID: backend.RequestID(uuid.NewV7()),
 		Events: []event.SubjectEvent{
 			{Subject: anna, Event: event.Event{
 				Kind: event.Granted, OccurredAt: consent.TimeOf(at), Scope: scope,

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/apierrors"
@@ -16,7 +17,6 @@ import (
 	"github.com/consentd/consentd/internal/test/logtest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 )
 
@@ -50,7 +50,7 @@ func formFixture(t *testing.T) *fixture {
 	t.Helper()
 	r := newFixture(t, 0)
 	_, _, err := r.node.PutPolicy(t.Context(), backend.PolicyPut{
-		Tenant: "forms", RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
+		Tenant: "forms", RequestID: backend.RequestID(uuid.NewV7()),
 		Document: []byte(formPolicy),
 	})
 	if err != nil {
@@ -251,7 +251,7 @@ func TestRecordForm(t *testing.T) {
 			records := &formRecords{consentError: tt.consentError}
 			log := new(logtest.Recorder)
 			c := r.dialForms(t, records, WithLogger(log.Logger()))
-			subject := uuid.NewString()
+			subject := uuid.New().String()
 			for _, other := range []Form{
 				formAt(subject, -time.Minute, tt.earlier), formAt(subject, time.Minute, tt.later),
 			} {
@@ -416,7 +416,7 @@ func TestFailedWritesAreRead(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := r.dialForms(t, new(formRecords), WithNearCache(nearBytes), quietly)
-			subject := uuid.NewString()
+			subject := uuid.New().String()
 			err := c.RecordForm(t.Context(), formAt(subject, 0, map[string]bool{"ads": true}))
 			if err != nil || !c.Allowed(t.Context(), subject, "ads") {
 				t.Fatalf("RecordForm() = %v, want nil and an ALLOW", err)

@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
@@ -12,7 +13,6 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
@@ -53,7 +53,7 @@ var (
 func (r *fixture) putPolicy(tb testing.TB, tenant, document string) {
 	tb.Helper()
 	put := backend.PolicyPut{
-		Tenant: tenant, RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
+		Tenant: tenant, RequestID: backend.RequestID(uuid.NewV7()),
 		Document: []byte(document),
 	}
 	if _, _, err := r.node.PutPolicy(tb.Context(), put); err != nil {

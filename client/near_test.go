@@ -11,6 +11,7 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/consent"
@@ -20,7 +21,6 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
 	"github.com/google/go-cmp/cmp"
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 )
 
@@ -192,7 +192,7 @@ func TestNearAppliesPolicies(t *testing.T) {
 		t.Fatal("Allowed() before the policy change = false, want true")
 	}
 	put := backend.PolicyPut{
-		Tenant: defaultTenant, RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
+		Tenant: defaultTenant, RequestID: backend.RequestID(uuid.NewV7()),
 		Document: []byte("purposes:\n  other:\n    bases: [consent]\n"),
 	}
 	version, _, err := r.node.PutPolicy(t.Context(), put)

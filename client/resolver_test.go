@@ -143,8 +143,7 @@ func TestFailedLookups(t *testing.T) {
 				err, updates)
 		}
 		names.set(nil)
-		time.Sleep(maxLookupInterval)
-		synctest.Wait()
+		synctest.Sleep(maxLookupInterval)
 		if _, _, err := conn.state(); err == nil ||
 			err.Error() != "no addresses found for replicas.example" {
 			t.Errorf("error after an empty DNS response = %v, want \"no addresses found for "+
@@ -153,8 +152,7 @@ func TestFailedLookups(t *testing.T) {
 		names.set(nil, "10.0.0.1")
 		time.Sleep(maxLookupInterval)
 		names.set(&net.DNSError{IsNotFound: true})
-		time.Sleep(maxLookupInterval)
-		synctest.Wait()
+		synctest.Sleep(maxLookupInterval)
 		if addresses, _, _ := conn.state(); !slices.Equal(addresses, []string{"10.0.0.1:7433"}) {
 			t.Errorf("addresses after a transient NXDOMAIN = %v, want [10.0.0.1:7433]", addresses)
 		}

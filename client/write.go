@@ -9,13 +9,14 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/apierrors"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/api/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/proto/wire"
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
@@ -92,9 +93,7 @@ func (c *Client) Write(
 	ctx context.Context, r *consentv1.WriteEventsRequest,
 ) (*consentv1.WriteEventsResponse, error) {
 	request := proto.CloneOf(r)
-	if err := c.fillDefaults(&request.Tenant, &request.RequestId); err != nil {
-		return nil, err
-	}
+	c.fillDefaults(&request.Tenant, &request.RequestId)
 	blocks := !r.GetValidateOnly() && slices.ContainsFunc(request.GetEvents(), canBlock)
 
 	// Don't timestamp events if the local clock is far behind. A consent would appear older than an
@@ -290,9 +289,7 @@ func (c *Client) RecordSignal(
 	ctx context.Context, r *consentv1.RecordSignalRequest,
 ) (*consentv1.RecordSignalResponse, error) {
 	request := proto.CloneOf(r)
-	if err := c.fillDefaults(&request.Tenant, &request.RequestId); err != nil {
-		return nil, err
-	}
+	c.fillDefaults(&request.Tenant, &request.RequestId)
 
 	write := func(
 		ctx context.Context, waitFor consentv1.WaitFor,
@@ -327,27 +324,15 @@ func dropsObjection(r *consentv1.RecordSignalRequest, reply *consentv1.RecordSig
 }
 
 // fillDefaults fills in an empty tenant with the client's, and an empty request id with a new one.
-func (c *Client) fillDefaults(tenant, requestID *string) error {
+func (c *Client) fillDefaults(tenant, requestID *string) {
 	*tenant = cmp.Or(*tenant, c.requestTenant)
 	if *requestID != "" {
-		return nil
+		return
 	}
 
+	// The id gets the estimated leader time, because the request's consents are dated from it.
 	at, _ := c.leader.time(c.o.now())
-	id, err := uuid.NewV7()
-	if err != nil {
-		return fmt.Errorf("creating a request id: %w", err)
-	}
-
-	// Overwrite the UUIDv7's timestamp (six bytes of big-endian milliseconds) with the estimated
-	// leader time, because the request's consents are dated from it.
-	millis := at.UnixMilli()
-	for i := 5; i >= 0; i-- {
-		id[i] = byte(millis)
-		millis >>= 8
-	}
-	*requestID = id.String()
-	return nil
+	*requestID = uuid.UUID(backend.NewRequestID(consent.TimeOf(at))).String()
 }
 
 // writeRequest is a write whose request id serves as an idempotency key.

@@ -6,10 +6,11 @@ import (
 	"fmt"
 	"sync"
 	"time"
+	"uuid"
 
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -92,10 +93,10 @@ type blockingParts struct {
 // and that they may be replays of older events.
 func timestampGrants(r *consentv1.WriteEventsRequest) (split blockingParts) {
 	id, err := uuid.Parse(r.GetRequestId())
-	if err != nil || id.Version() != 7 {
+	if err != nil || !backend.RequestID(id).HasTime() {
 		return split
 	}
-	at := timestamppb.New(time.Unix(id.Time().UnixTime()))
+	at := timestamppb.New(backend.RequestID(id).Time().Std())
 
 	for i, ev := range r.GetEvents() {
 		blocking, othersAllow := blockingAttributes(ev.GetAttributes())

@@ -65,8 +65,7 @@ func TestScheduledBackupsAfterDataLoss(t *testing.T) {
 		n := openNode(t, o)
 		wantBackups := func(after string, want int) {
 			t.Helper()
-			time.Sleep(2 * time.Minute)
-			synctest.Wait()
+			synctest.Sleep(2 * time.Minute)
 			names, last := fileNames(t, dir), n.Stats().LastBackup
 			if len(names) != want || last.IsZero() != (want == 0) {
 				t.Fatalf("backups after %s = %q, the last at %s, want %d", after, names, last, want)
@@ -220,8 +219,7 @@ func TestBackupDirectoryAppears(t *testing.T) {
 		o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 		n := openNode(t, o)
 		startBackups(t, n)
-		time.Sleep(10 * time.Minute)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Minute)
 		if lines := strings.Count(log.String(), "create the directory, or mount it"); lines != 4 {
 			t.Errorf("got %d missing-directory log lines in 10 minutes, want 4:\n%s",
 				lines, log.String())

@@ -173,10 +173,7 @@ func TestOneClockOfThreeIsOff(t *testing.T) {
 func checkOwnRequest(t *testing.T, n *Node) {
 	t.Helper()
 	w := grant(t, "own")
-	var err error
-	if w.RequestID, err = n.NewRequestID(); err != nil {
-		t.Fatal(err)
-	}
+	w.RequestID = n.NewRequestID()
 	mustWrite(t, n, w)
 }
 

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"os"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/google/uuid"
 )
 
 // A replica that starts in an empty directory forms a single-node cluster.
@@ -30,7 +30,7 @@ func ExampleOpen() {
 		<-time.After(10 * time.Millisecond)
 	}
 	result, err := node.Write(ctx, backend.Write{
-		Tenant: "shop", RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
+		Tenant: "shop", RequestID: backend.RequestID(uuid.NewV7()),
 		Events: []event.SubjectEvent{
 			{Subject: "anna@example.org", Event: event.Event{Kind: event.Withdrawn}},
 		},

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -26,7 +27,6 @@ import (
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 )
 
@@ -287,10 +287,7 @@ func (f *fault) write(n *Node, writes int) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	for i := range writes {
-		id, err := uuid.NewV7()
-		if err != nil {
-			return err
-		}
+		id := uuid.NewV7()
 		subject := fmt.Sprintf("subject %d of %s", i, id)
 		ev := event.Event{
 			Kind: event.Withdrawn, Evidence: event.Evidence{Source: strings.Repeat("x", 200)},

@@ -5,13 +5,13 @@ import (
 	"errors"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/consentd/consentd/cluster/internal/proposal"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/google/uuid"
 )
 
 // An opt-out is accepted regardless of the timestamp in its request id, and retries are idempotent.
@@ -58,7 +58,8 @@ func TestRequestIDsWithCallerClockSkew(t *testing.T) {
 func TestRequestIDWithoutTime(t *testing.T) {
 	n := openNode(t, memoryOptions(t, vfs.NewMem()))
 	for name, id := range map[string]uuid.UUID{
-		"random": uuid.New(), "from a name": uuid.NewSHA1(uuid.NameSpaceURL, []byte("anna")),
+		"random":      uuid.NewV4(),
+		"from a name": uuid.MustParse("63ad7e59-8384-53b8-b151-858107d7495f"),
 	} {
 		for i := range 2 {
 			mustWrite(t, n, grant(t, "anna"))

@@ -81,11 +81,11 @@ func isGarbled(text string) bool {
 // smtp:.
 func trimAddress(text string) string {
 	before, after, _ := strings.Cut(text, "@")
-	if colon := strings.LastIndexByte(before, ':'); colon >= 0 {
-		if strings.EqualFold(before[:colon], "mailto") {
+	if scheme, name, found := strings.CutLast(before, ":"); found {
+		if strings.EqualFold(scheme, "mailto") {
 			after, _, _ = strings.Cut(after, "?") // mailto:anna@example.org?subject=Hello
 		}
-		before = before[colon+1:]
+		before = name
 	}
 	before = strings.TrimLeftFunc(before,
 		func(r rune) bool { return !isHostLetter(r) && r != '_' && r != '+' })

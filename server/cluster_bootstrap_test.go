@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
@@ -19,7 +20,6 @@ import (
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/peerrpc"
 	"github.com/consentd/consentd/server/transport"
-	"github.com/google/uuid"
 )
 
 // replica is a complete replica on loopback: node, peer port and API.
@@ -114,7 +114,7 @@ func TestClusterFormsOverTheNetwork(t *testing.T) {
 		r.waitReady(t)
 	}
 	written, err := replicas[1].node.Write(t.Context(), backend.Write{
-		Tenant: "shop", RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
+		Tenant: "shop", RequestID: backend.RequestID(uuid.NewV7()),
 		Events: []event.SubjectEvent{
 			{Subject: "anna", Event: event.Event{Kind: event.Withdrawn}},
 		},

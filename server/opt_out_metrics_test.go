@@ -6,12 +6,12 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/google/go-cmp/cmp"
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/emptypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -94,7 +94,7 @@ func TestFailedOptOuts(t *testing.T) {
 		{"id as permission", "POST /v1/events", "", edit(write, "newsletter", "anna"), missed},
 		{"id as tenant", "POST /v1/events", "", with(`"tenant": "anna"`, write), missed},
 		{"placeholder id", "POST /v1/events", "", edit(write, "anna", "customer-undefined"), missed},
-		{"hidden device", "POST /v1/events", "", edit(write, "anna", uuid.Nil.String()), ""},
+		{"hidden device", "POST /v1/events", "", edit(write, "anna", uuid.Nil().String()), ""},
 		{"dry run", "POST /v1/events", "", with(`"validate_only": true`, typo), ""},
 
 		{"form", "POST /v1/forms", "", form, ""},

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
@@ -17,7 +18,6 @@ import (
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"github.com/google/go-cmp/cmp"
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
@@ -106,7 +106,7 @@ func formOf(subject string, age time.Duration, choices ...string) *consentv1.Rec
 		Evidence: &consentv1.Evidence{
 			Method:    consentv1.Method_METHOD_WEB_FORM,
 			Source:    "settings",
-			Reference: "forms/" + uuid.NewString(),
+			Reference: "forms/" + uuid.New().String(),
 		},
 	}
 	for _, choice := range choices {
@@ -266,8 +266,8 @@ func TestRecordFormWithoutAPerson(t *testing.T) {
 		{"placeholder's choices", formOf("customer-null", 0, "-ads", "stats"), "UNCOVERED", true},
 		{"placeholder's typo", formOf("undefined", 0, "-a b"), "INVALID_ARGUMENT", true},
 		{"placeholder's consent", formOf("undefined", 0, "stats"), "INVALID_ARGUMENT", true},
-		{"nil UUID's opt-out", formOf(uuid.Nil.String(), 0, "-ads"), "INVALID_ARGUMENT", true},
-		{"nil UUID's consent", formOf(uuid.Nil.String(), 0, "stats"), "INVALID_ARGUMENT", true},
+		{"nil UUID's opt-out", formOf(uuid.Nil().String(), 0, "-ads"), "INVALID_ARGUMENT", true},
+		{"nil UUID's consent", formOf(uuid.Nil().String(), 0, "stats"), "INVALID_ARGUMENT", true},
 		{"no id", formOf("", 0, "-ads"), "INVALID_ARGUMENT", false},
 		{"no choices", formOf(anna, 0), "INVALID_ARGUMENT", true},
 		{"unknown tenant", otherTenant, "UNCOVERED", false},

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/anishathalye/porcupine"
 	"github.com/consentd/consentd/cluster"
@@ -16,7 +17,6 @@ import (
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -104,7 +104,7 @@ func (s site) denies(t *testing.T, subject string, also ...string) bool {
 func newGrant(subject, permission string) *consentv1.Event {
 	return grant(subject, permission, func(e *consentv1.Event) {
 		e.OccurredAt = nil
-		e.Evidence.Reference = uuid.NewString()
+		e.Evidence.Reference = uuid.New().String()
 	})
 }
 
@@ -250,7 +250,7 @@ func importObjections(t *testing.T, node *cluster.Node, subject string) (undo fu
 	t.Helper()
 	number := must[uint64](t)(node.BeginImport(background(t), defaultTenant, 0))
 	write := backend.Write{
-		Tenant: defaultTenant, RequestID: must[backend.RequestID](t)(node.NewRequestID()),
+		Tenant: defaultTenant, RequestID: node.NewRequestID(),
 		Import: true, ImportNumber: number, Rows: []uint64{1, 1},
 	}
 	kinds := []event.ObjectionKind{event.ObjectionProfiling, event.ObjectionUnclear}
@@ -279,7 +279,7 @@ func (s site) retryGetsFirstResult(t *testing.T) {
 	request := &consentv1.RecordSignalRequest{
 		Subject: "retried", Signals: stringOf(agreed, agreedAt),
 		OccurredAt: timestamppb.New(agreedAt.Add(9 * time.Hour)),
-		RequestId:  uuid.Must(uuid.NewV7()).String(),
+		RequestId:  uuid.NewV7().String(),
 	}
 	record := func(r *replica) *consentv1.RecordSignalResponse {
 		reply, err := r.records.RecordSignal(background(t), request)

@@ -2,14 +2,13 @@ package server
 
 import (
 	"context"
-	"encoding/binary"
 	"slices"
+	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/google/uuid"
 )
 
 // areIdempotent reports whether a write of the given events may be executed twice.
@@ -25,12 +24,12 @@ func (c *sharedState) requestID(
 	ctx context.Context, text string, anyUUID bool,
 ) (backend.RequestID, error) {
 	if text == "" {
-		return c.newRequestID(ctx)
+		return c.newRequestID(ctx), nil
 	}
 
 	id, err := uuid.Parse(text)
 	switch {
-	case err != nil || id == uuid.Nil:
+	case err != nil || id == uuid.Nil():
 		return backend.RequestID{}, rpcerror.Invalid("request_id",
 			"invalid UUID: generate one per request and reuse it for retries, or omit it")
 	case !anyUUID && !backend.RequestID(id).HasTime():
@@ -46,17 +45,15 @@ func requestTime(id backend.RequestID) consent.Time {
 	if !id.HasTime() {
 		return 0
 	}
-	return consent.Time(binary.BigEndian.Uint64(id[:]) >> 16)
+	return id.Time()
 }
 
 // newRequestID returns a UUIDv7. It uses cluster time if a view is available, because the local
 // clock may be wrong.
-func (c *sharedState) newRequestID(ctx context.Context) (backend.RequestID, error) {
-	id, err := uuid.NewV7()
-	if view, viewErr := c.State.View(ctx, consent.Consistency{}); viewErr == nil {
-		// Overwrite the 48-bit millisecond timestamp, preserving the next two bytes.
-		now := uint64(c.views.ClusterTime(view))
-		binary.BigEndian.PutUint64(id[:], now<<16|uint64(id[6])<<8|uint64(id[7]))
+func (c *sharedState) newRequestID(ctx context.Context) backend.RequestID {
+	view, err := c.State.View(ctx, consent.Consistency{})
+	if err != nil {
+		return backend.RequestID(uuid.NewV7())
 	}
-	return backend.RequestID(id), err
+	return backend.NewRequestID(c.views.ClusterTime(view))
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
@@ -17,7 +18,6 @@ import (
 	"github.com/consentd/consentd/internal/test/testtcf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
-	"github.com/google/uuid"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -136,7 +136,7 @@ func withdrawalOn(subject string, days int) *consentv1.Event {
 
 // withRequestID returns a request whose id has the given age.
 func withRequestID(age time.Duration, list ...*consentv1.Event) *consentv1.WriteEventsRequest {
-	id := uuid.Must(uuid.NewV7())
+	id := uuid.NewV7()
 	at := uint64(time.Now().Add(-age).UnixMilli())
 	binary.BigEndian.PutUint64(id[:], at<<16|uint64(binary.BigEndian.Uint16(id[6:])))
 	return &consentv1.WriteEventsRequest{RequestId: id.String(), Events: list}

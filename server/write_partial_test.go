@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
@@ -16,7 +17,6 @@ import (
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testwait"
-	"github.com/google/uuid"
 )
 
 // fullReplica is a real replica that can simulate full storage.
@@ -51,14 +51,14 @@ func newFullReplica(t *testing.T) *fullReplica {
 	return &fullReplica{Node: node}
 }
 
-func newWriteID() backend.RequestID { return backend.RequestID(uuid.Must(uuid.NewV7())) }
+func newWriteID() backend.RequestID { return backend.RequestID(uuid.NewV7()) }
 
 // agedEvent returns an event dated age ago. If age is 0, the event has no timestamp.
 func agedEvent(kind event.Kind, permission string, age time.Duration) event.Event {
 	e := event.Event{
 		Kind: kind, Scope: event.Scope{Permissions: []string{permission}},
 		Evidence: event.Evidence{
-			Method: event.MethodWebForm, Source: "shop", Reference: uuid.NewString(),
+			Method: event.MethodWebForm, Source: "shop", Reference: uuid.New().String(),
 		},
 	}
 	if age != 0 {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/apierrors"
@@ -19,7 +20,6 @@ import (
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/optoutcount"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/google/uuid"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 )

@@ -6,13 +6,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/apierrors"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/internal/rpcerror"
-	"github.com/google/uuid"
 )
 
 func withdrawalOf(subject, permission string) *consentv1.Event {
@@ -21,7 +21,7 @@ func withdrawalOf(subject, permission string) *consentv1.Event {
 
 // agedRequestID returns a UUIDv7 of the given age.
 func agedRequestID(age time.Duration) string {
-	id := uuid.Must(uuid.NewV7())
+	id := uuid.NewV7()
 	at := uint64(time.Now().Add(-age).UnixMilli())
 	binary.BigEndian.PutUint64(id[:], at<<16|uint64(binary.BigEndian.Uint16(id[6:])))
 	return id.String()
@@ -52,7 +52,7 @@ func TestRejectedWriteKeepsItsOptOuts(t *testing.T) {
 		{"invalid consent", beside(grant("", "ads")), "record", nil, invalid, true},
 		{"malformed request id", withID("01ARZ3NDEKTSV4RRFFQ69G5FAV"), "record", nil, invalid,
 			true},
-		{"UUIDv4", withID(uuid.NewString()), "record", nil, invalid, true},
+		{"UUIDv4", withID(uuid.New().String()), "record", nil, invalid, true},
 		{"old request id", withID(agedRequestID(time.Hour)), "record", nil, "REQUEST_ID_EXPIRED",
 			true},
 		{"early request id", withID(agedRequestID(-time.Hour)), "record", nil, "REQUEST_ID_FUTURE",

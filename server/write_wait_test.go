@@ -6,10 +6,10 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -215,10 +215,7 @@ func TestWaitDeadline(t *testing.T) {
 			return nil
 		})
 		request := withdrawal(consentv1.WaitFor_WAIT_FOR_EVERYWHERE)
-		id, err := uuid.NewV7()
-		if err != nil {
-			t.Fatal(err)
-		}
+		id := uuid.NewV7()
 		request.RequestId = id.String()
 		ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond)
 		defer cancel()
@@ -236,7 +233,7 @@ func TestWaitDeadline(t *testing.T) {
 		}
 		ctx, cancelled := context.WithCancel(t.Context())
 		time.AfterFunc(time.Second, cancelled)
-		_, err = w.write(ctx, request)
+		_, err := w.write(ctx, request)
 		wantError(t, err, codes.Canceled, "CANCELLED")
 	})
 }
@@ -262,7 +259,7 @@ func TestRetryWaitsForRemainder(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWriteCall(t, bound)
 				request := withdrawal(consentv1.WaitFor_WAIT_FOR_COMMITTED)
-				request.RequestId = uuid.Must(uuid.NewV7()).String()
+				request.RequestId = uuid.NewV7().String()
 				w.shared.propagation.NoteRevision()
 				time.Sleep(time.Second)
 				if _, err := w.write(t.Context(), request); err != nil {

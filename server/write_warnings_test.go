@@ -7,12 +7,12 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 )
 
 // eachCall sends the events as a dry run, a real write and a retry, and calls check on each
@@ -23,7 +23,7 @@ func (r *rig) eachCall(
 ) {
 	t.Helper()
 	request := &consentv1.WriteEventsRequest{
-		RequestId: must[uuid.UUID](t)(uuid.NewV7()).String(), Events: list, ValidateOnly: true,
+		RequestId: uuid.NewV7().String(), Events: list, ValidateOnly: true,
 	}
 	for _, call := range []string{"validate only", "first", "repeat"} {
 		check(call, must[*consentv1.WriteEventsResponse](t)(r.records.WriteEvents(background(t),

@@ -11,7 +11,7 @@ jobs:
   random:
     runs-on: ubuntu-latest
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init --privileged # the test of a full disk mounts a file system
     timeout-minutes: 120
     env:
@@ -31,7 +31,7 @@ jobs:
   repeat:
     runs-on: ubuntu-latest
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init
     timeout-minutes: 240 # longer than Go's timeout, which prints the stacks of a hung test
     steps:

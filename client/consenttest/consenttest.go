@@ -20,6 +20,7 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
@@ -28,7 +29,6 @@ import (
 	"github.com/consentd/consentd/internal/lib/yamlfile"
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/transport"
-	"github.com/google/uuid"
 )
 
 // timeout limits startup and shutdown, with a margin for busy machines.
@@ -90,7 +90,7 @@ func New(policy string) (_ *Server, err error) {
 	}
 	if _, _, err := s.node.PutPolicy(ctx, backend.PolicyPut{
 		Tenant:    "default",
-		RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
+		RequestID: backend.RequestID(uuid.NewV7()),
 		Document:  document,
 	}); err != nil {
 		return nil, err

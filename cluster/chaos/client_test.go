@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"slices"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -76,7 +76,7 @@ func (r *replica) tryToWrite(ctx context.Context, w Write) (Reply, error) {
 func eventOf(w Write) *consentv1.Event {
 	// The checkers expect writes to apply in the order of the log. Without a time, a consent would
 	// get that of its request id. A time shortly ahead is replaced with that of the log entry.
-	sentAt := time.Unix(uuid.UUID(w.RequestID).Time().UnixTime())
+	sentAt := w.RequestID.Time().Std()
 	kind, at := consentv1.EventKind_EVENT_KIND_GRANTED, timestamppb.New(sentAt.Add(4*time.Minute))
 	if w.Kind == Withdraw {
 		kind, at = consentv1.EventKind_EVENT_KIND_WITHDRAWN, nil
@@ -109,10 +109,7 @@ func (r *replica) preparePolicy() {
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	id := func() backend.RequestID {
-		id, err := uuid.NewV7()
-		if err != nil {
-			r.t.Fatal(err)
-		}
+		id := uuid.NewV7()
 		return backend.RequestID(id)
 	}
 	if _, err := r.tryToWrite(ctx, Write{

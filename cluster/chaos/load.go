@@ -9,11 +9,11 @@ import (
 	"slices"
 	"sync"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/lib/ctxsleep"
-	"github.com/google/uuid"
 )
 
 // ErrNotDone means that a write was definitely not applied. Any other error leaves the outcome
@@ -152,10 +152,7 @@ func (c *caller) anySubject() string { return c.Subjects[c.rng.IntN(len(c.Subjec
 
 // write writes an event. It retries on random replicas until the outcome is known or it gives up.
 func (c *caller) write(context.Context) {
-	id, err := uuid.NewV7()
-	if err != nil {
-		panic(fmt.Errorf("generating a request id: %w", err))
-	}
+	id := uuid.NewV7()
 	w := Write{
 		Kind:      Grant,
 		Subject:   c.anySubject(),

@@ -12,11 +12,11 @@ import (
 	"strconv"
 	"sync"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/testexec"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 )
 
 var errNoneRunning = errors.New("nobody runs")
@@ -158,10 +158,7 @@ func flood(through []*replica, entries uint64) (written uint64) {
 func (r *replica) writeNoise(ctx context.Context, subject string) (index uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	id, err := uuid.NewV7()
-	if err != nil {
-		return 0, err
-	}
+	id := uuid.NewV7()
 	reply, err := r.Write(ctx, Write{
 		Kind: Withdraw, Subject: subject, Reference: "noise", RequestID: backend.RequestID(id),
 	})

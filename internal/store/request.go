@@ -26,13 +26,8 @@ func hashPayload(payload []byte) payloadHash {
 	return payloadHash(sum[:])
 }
 
-// requestTime returns the Unix milliseconds in a UUIDv7 (RFC 9562, 5.7).
-func requestTime(id backend.RequestID) consent.Time {
-	return consent.Time(binary.BigEndian.Uint64(id[:]) >> 16)
-}
-
 // requestSecond returns the Unix second in a request id, which decides when the id expires.
-func requestSecond(id backend.RequestID) uint64 { return uint64(requestTime(id)) / second }
+func requestSecond(id backend.RequestID) uint64 { return uint64(id.Time()) / second }
 
 // requestSet holds the ids of executed requests that haven't expired. Their outcomes are in the
 // ledger, because only retries need them.
@@ -171,7 +166,7 @@ func firstOutcome(
 	switch {
 	case !id.HasTime():
 		return first, false, ErrRequestID
-	case requestTime(id) > txn.now+requestWindow:
+	case id.Time() > txn.now+requestWindow:
 		// Reject ids far in the future, which would stay in memory until they expire.
 		return first, false, consent.ErrRequestFuture
 	case requestSecond(id) <= txn.meta.horizon:

@@ -281,8 +281,7 @@ func (p *publisher) makePass(day int) {
 		if time.Now().After(deadline) {
 			p.t.Fatalf("day %d: timed out waiting for a retention pass", day)
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 	}
 }
 

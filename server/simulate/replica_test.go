@@ -8,12 +8,12 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
@@ -128,7 +128,7 @@ func (r *replica) putPolicy(document string) {
 // write sends the messages' events in one call and returns the effect of each.
 func (r *replica) write(messages []message) ([]consentv1.Effect, error) {
 	// The request id has the simulated time, which dates the consents that lack one.
-	id := uuid.Must(uuid.NewV7())
+	id := uuid.NewV7()
 	binary.BigEndian.PutUint64(id[:],
 		uint64(r.clock.Load())<<16|uint64(binary.BigEndian.Uint16(id[6:])))
 

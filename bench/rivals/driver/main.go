@@ -13,8 +13,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/consentd/consentd/client"
@@ -116,10 +116,10 @@ func (t turn) run(ctx context.Context, server *target, ids []string) (result, er
 	for i, at := range t.Positions {
 		lists[i] = slices.Clone(ids[at : at+max(1, t.Length)])
 		for n := 0; t.NewEvery > 0 && n < len(lists[i]); n += t.NewEvery {
-			lists[i][n] = uuid.NewString()
+			lists[i][n] = uuid.New().String()
 		}
 		if at%100 < t.NewPercent {
-			lists[i][0] = uuid.NewString()
+			lists[i][0] = uuid.New().String()
 		}
 	}
 

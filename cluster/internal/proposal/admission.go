@@ -219,7 +219,7 @@ func maySkipQueue(write *store.WriteCommand, cost store.Cost, now consent.Time) 
 		return false
 	default:
 		// Bypassing the queue overwrites the events' timestamps, so do it only after blockingWait.
-		return (now - RequestTime(write.RequestID)).Abs() >= blockingWait
+		return (now - write.RequestID.Time()).Abs() >= blockingWait
 	}
 }
 

@@ -508,7 +508,7 @@ func (p *Pipeline) checkReplay(command *store.Command) error {
 	}
 
 	// Accept the request only if its id was created within maxRequestSkew of now.
-	ahead := RequestTime(id) - consent.TimeOf(p.clockMonitor.Time())
+	ahead := id.Time() - consent.TimeOf(p.clockMonitor.Time())
 	switch {
 	case ahead > maxRequestSkew:
 		return consent.ErrRequestFuture

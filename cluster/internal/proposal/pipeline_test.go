@@ -114,10 +114,7 @@ func (*testFollower) WaitRetry(ctx context.Context, _ *election.Epoch, backoff t
 // newWrite returns a write command with a unique request id.
 func newWrite(t *testing.T) store.Command {
 	t.Helper()
-	id, err := NewRequestID(consent.TimeOf(time.Now()))
-	if err != nil {
-		t.Error(err)
-	}
+	id := backend.NewRequestID(consent.TimeOf(time.Now()))
 	return store.Command{Write: &store.WriteCommand{
 		Tenant: "shop", RequestID: id,
 		Events: []store.KeyedEvent{{Event: event.Event{Kind: event.Withdrawn}}},

@@ -3,14 +3,12 @@ package proposal
 import (
 	"crypto/sha256"
 	"encoding/binary"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/store"
-	"github.com/google/uuid"
 )
 
 // A request id makes a write idempotent. It embeds its creation time and is valid only within ten
@@ -30,34 +28,13 @@ import (
 // valid for at least one more window.
 const derivedIDStep = consent.Time(5 * time.Minute / time.Millisecond)
 
-// NewRequestID returns a random request id with the given timestamp.
-func NewRequestID(at consent.Time) (backend.RequestID, error) {
-	id, err := uuid.NewV7()
-	if err != nil {
-		return backend.RequestID{}, fmt.Errorf("generating a request id: %w", err)
-	}
-	return withTime(backend.RequestID(id), at), nil
-}
-
-// RequestTime returns the time of a request id, which is in the first 48 bits of a UUIDv7.
-func RequestTime(id backend.RequestID) consent.Time {
-	return consent.Time(binary.BigEndian.Uint64(id[:]) >> 16)
-}
-
-// withTime returns id with its timestamp (the first 48 bits) replaced.
-func withTime(id backend.RequestID, at consent.Time) backend.RequestID {
-	following := binary.BigEndian.Uint16(id[6:])
-	binary.BigEndian.PutUint64(id[:], uint64(at)<<16|uint64(following))
-	return id
-}
-
 // DeriveRequestID derives a UUIDv7 from a request id and a time. It rounds the time up to the next
 // multiple of derivedIDStep, because the store tolerates ids from the near future, but may reject
 // old ids as expired.
 func DeriveRequestID(id backend.RequestID, at consent.Time) backend.RequestID {
 	nextStep := at - at%derivedIDStep + derivedIDStep
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64(id[:], uint64(nextStep)))
-	derived := withTime(backend.RequestID(sum[:]), nextStep)
+	derived := backend.RequestID(sum[:]).WithTime(nextStep)
 
 	const version, variant = 7, 2 // RFC 9562
 	derived[6] = version<<4 | derived[6]&0x0f

@@ -1,23 +1,27 @@
 package proposal
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/consentd/consentd/internal/api/backend"
+)
 
 func TestRetryGetsTheSameDerivedID(t *testing.T) {
 	const now = 6_000_000 * derivedIDStep
-	id, err := NewRequestID(1)
-	if err != nil || RequestTime(id) != 1 {
-		t.Fatalf("NewRequestID(1) = %x (time %d), %v, want time 1", id, RequestTime(id), err)
+	id := backend.NewRequestID(1)
+	if id.Time() != 1 {
+		t.Fatalf("NewRequestID(1) = %x (time %d), want time 1", id, id.Time())
 	}
 
 	derived := DeriveRequestID(id, now)
-	if !derived.HasTime() || RequestTime(derived) != now+derivedIDStep {
+	if !derived.HasTime() || derived.Time() != now+derivedIDStep {
 		t.Errorf("DeriveRequestID() = %x with time %d, want the time rounded up to the next step",
-			derived, RequestTime(derived))
+			derived, derived.Time())
 	}
 	if DeriveRequestID(id, now+derivedIDStep-1) != derived {
 		t.Error("DeriveRequestID() returned a different id for a retry in the same time step")
 	}
-	if DeriveRequestID(withTime(id, 2), now) == derived {
+	if DeriveRequestID(id.WithTime(2), now) == derived {
 		t.Error("DeriveRequestID() returned the same id for two different requests")
 	}
 }

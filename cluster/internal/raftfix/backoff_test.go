@@ -118,8 +118,7 @@ func TestWaitForHeartbeatEnds(t *testing.T) {
 					t.Error("isBlocked(unreachable follower) = false, want true")
 				}
 				end(m, leader, away)
-				time.Sleep(backoffPoll)
-				synctest.Wait()
+				synctest.Sleep(backoffPoll)
 				select {
 				case <-ended:
 				default:

@@ -338,8 +338,7 @@ func TestSuspensionIsLogged(t *testing.T) {
 		var slept atomic.Int64
 		s.replica.clock = func() time.Time { return time.Now().Add(time.Duration(slept.Load())) }
 		go s.Run(t.Context())
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		slept.Store(int64(time.Hour))
 		time.Sleep(time.Second)
 		if stale, again := s.logged(); stale != 1 || again != 1 ||

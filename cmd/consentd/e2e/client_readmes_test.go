@@ -181,7 +181,7 @@ func TestServerForTests(t *testing.T) {
 func TestPreferencePageInJavaScript(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
-	node, page := nodeWithSQLite(t), testnet.FreeAddress(t)
+	node, page := lookRuntime(t, "node"), testnet.FreeAddress(t)
 	host, port, _ := strings.Cut(page, ":")
 	program := exampleProgram(t, "javascript", "preferences.js")
 	program.text = strings.ReplaceAll(program.text, "8000, '127.0.0.1'", port+", '"+host+"'")

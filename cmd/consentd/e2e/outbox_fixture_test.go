@@ -14,6 +14,7 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
@@ -25,7 +26,6 @@ import (
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/transport"
-	"github.com/google/uuid"
 )
 
 // outboxExample runs one language's example outbox inside a test application from testdata/outbox.
@@ -111,7 +111,7 @@ func (o *outboxExample) install(t *testing.T, language string) (app, worker []st
 	case "python":
 		return script(lookRuntime(t, "/usr/bin/python3"), ".py")
 	case "javascript":
-		return script(nodeWithSQLite(t), ".js")
+		return script(lookRuntime(t, "node"), ".js")
 	case "php":
 		return script(lookRuntime(t, "php"), ".php")
 	case "java":
@@ -148,19 +148,6 @@ func (s sourceTree) compileWithJavaClient(t *testing.T, folder string) (java []s
 	library := string(s) + "/clients/java/src/main/java/io/github/consentd/*.java"
 	mustRun(t, folder, "sh", "-c", `"$0" -Xlint:all -Werror -d . ./*.java $1`, javac, library)
 	return []string{lookRuntime(t, "java"), "-cp", ".:" + driver}
-}
-
-// nodeWithSQLite returns a Node binary with node:sqlite, which the outbox needs and the oldest
-// supported Node version lacks.
-func nodeWithSQLite(t *testing.T) string {
-	t.Helper()
-	for _, node := range []string{lookRuntime(t, "node"), "node24"} {
-		if exec.CommandContext(t.Context(), node, "-e", "require('node:sqlite')").Run() == nil {
-			return node
-		}
-	}
-	missing(t, "no Node with node:sqlite, which needs 22.13 or later")
-	return ""
 }
 
 // command returns a command whose stderr is appended to the log file.
@@ -306,7 +293,7 @@ const changedOutboxPolicy = `purposes:
 func (o *outboxExample) putPolicy(t *testing.T, document string) {
 	t.Helper()
 	_, _, err := o.node.PutPolicy(t.Context(), backend.PolicyPut{
-		Tenant: "default", RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
+		Tenant: "default", RequestID: backend.RequestID(uuid.NewV7()),
 		Document: []byte(document),
 	})
 	if err != nil {

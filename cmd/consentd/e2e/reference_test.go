@@ -32,6 +32,7 @@ func TestReferenceOfCommands(t *testing.T) {
 		fmt.Fprintf(&index, "| [%s](#%s) | %s |\n",
 			name, strings.ReplaceAll(name, " ", "-"), cmd.Short)
 
+		cli.HideSwitchValues(cmd)
 		flags := cmd.LocalFlags().FlagUsagesWrapped(100)
 		fmt.Fprintf(&sections, "\n## %s\n\n%s.\n\n```text\n%s\n```\n",
 			name, cmd.Short, strings.TrimSpace(cmd.UseLine()+"\n\n"+flags))

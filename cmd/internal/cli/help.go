@@ -107,10 +107,21 @@ func setHelp(root *cobra.Command) {
 		}
 
 		hideRefusedFlags(cmd)
+		HideSwitchValues(cmd)
 		usages := groupedFlagUsages(cmd)
 		fmt.Fprintf(cmd.OutOrStdout(), "%s\n\n%s", strings.TrimSpace(text), strings.Replace(
 			cmd.UsageString(), "Flags:\n"+strings.TrimRight(cmd.LocalFlags().FlagUsages(), "\n"),
 			strings.TrimSpace(usages), 1))
+	})
+}
+
+// HideSwitchValues keeps pflag from appending [=true|false] to a command's switches in its help.
+// pflag does that for values with the method IsBoolFlag, which the wrapper lacks.
+func HideSwitchValues(cmd *cobra.Command) {
+	cmd.LocalFlags().VisitAll(func(flag *pflag.Flag) {
+		if flag.Value.Type() == "bool" {
+			flag.Value = struct{ pflag.Value }{flag.Value}
+		}
 	})
 }
 

@@ -1,7 +1,7 @@
 // An outbox that delivers submitted forms to consentd, so that the last click always wins.
 //
-// The application calls store(). Run this file as the worker, in exactly one process. It needs
-// Node 22.13 or later for SQLite. With authentication, set CONSENTD_TOKEN_FILE.
+// The application calls store(). Run this file as the worker, in exactly one process. With
+// authentication, set CONSENTD_TOKEN_FILE.
 'use strict';
 
 const { DatabaseSync } = require('node:sqlite');

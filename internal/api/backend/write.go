@@ -2,6 +2,8 @@ package backend
 
 import (
 	"context"
+	"encoding/binary"
+	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules"
@@ -19,6 +21,21 @@ func (id RequestID) HasTime() bool {
 	number, variant := id[6]>>4, id[8]>>6
 	return number == 7 && variant == 2
 }
+
+// Time returns the time in the first 48 bits, which is meaningful only if the id has a time.
+func (id RequestID) Time() consent.Time {
+	return consent.Time(binary.BigEndian.Uint64(id[:]) >> 16)
+}
+
+// WithTime returns the id with another time.
+func (id RequestID) WithTime(at consent.Time) RequestID {
+	following := binary.BigEndian.Uint16(id[6:])
+	binary.BigEndian.PutUint64(id[:], uint64(at)<<16|uint64(following))
+	return id
+}
+
+// NewRequestID returns a random UUIDv7 with the given time.
+func NewRequestID(at consent.Time) RequestID { return RequestID(uuid.NewV7()).WithTime(at) }
 
 // MaxRowEvents is the maximum number of events in an import row. Rows are never split.
 const MaxRowEvents = 64

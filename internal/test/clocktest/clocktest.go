@@ -8,7 +8,7 @@ import (
 
 // MonotonicStoodStill returns t with its wall clock advanced and its monotonic reading unchanged.
 // The standard library can't construct such a value, so this relies on the memory layout of
-// time.Time in Go 1.26.
+// time.Time in Go 1.27.
 func MonotonicStoodStill(t time.Time, wall time.Duration) time.Time {
 	t = t.Add(wall)
 	(*struct {

@@ -121,8 +121,7 @@ func (f *fleet) holdEntry() <-chan struct{} {
 }
 
 func sleep(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 // never is the result of waitFor for a channel that doesn't fire.

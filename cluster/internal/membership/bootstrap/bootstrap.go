@@ -19,6 +19,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/cluster/internal/async"
 	"github.com/consentd/consentd/cluster/internal/datadir"
@@ -28,7 +29,6 @@ import (
 	"github.com/consentd/consentd/cluster/internal/raftconf"
 	"github.com/consentd/consentd/consent"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
-	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 )
 
@@ -296,7 +296,7 @@ func (b *Bootstrapper) becomeFounder() (isFounder bool, err error) {
 	if binding := b.dir.Binding(); binding.State != datadir.StateNew {
 		return binding.Founder == b.dir.NodeID(), nil
 	}
-	if err := b.dir.Bind(uuid.NewString(), b.dir.NodeID()); err != nil {
+	if err := b.dir.Bind(uuid.New().String(), b.dir.NodeID()); err != nil {
 		return false, err
 	}
 	return true, nil
@@ -398,9 +398,10 @@ func (b *Bootstrapper) Promise(p *peerv1.PromiseRequest) error {
 func (b *Bootstrapper) checkPromise(p *peerv1.PromiseRequest) error {
 	self := b.dir.NodeID()
 	founder := p.GetFounderId()
+	_, idErr := uuid.Parse(p.GetClusterId())
 
 	switch {
-	case uuid.Validate(p.GetClusterId()) != nil || !peernet.ValidNodeID(founder):
+	case idErr != nil || !peernet.ValidNodeID(founder):
 		return nodeerr.Refuse("invalid cluster id %q or founder id %q", p.GetClusterId(), founder)
 	case founder == self:
 		return nodeerr.Refuse("duplicate node id %s: give each replica a unique --node-id",

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
@@ -24,7 +25,6 @@ import (
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/transport"
-	"github.com/google/uuid"
 )
 
 const testPolicy = `
@@ -94,7 +94,7 @@ func newServer(tb testing.TB, known *callers.File) string {
 		<-served
 	})
 	_, _, err = node.PutPolicy(tb.Context(), backend.PolicyPut{
-		Tenant: "default", RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
+		Tenant: "default", RequestID: backend.RequestID(uuid.NewV7()),
 		Document: []byte(testPolicy),
 	})
 	if err != nil {

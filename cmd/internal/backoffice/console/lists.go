@@ -10,13 +10,13 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 )
 
 const (
@@ -323,7 +323,7 @@ func (r *request) showLists(status int, wrong string) error {
 
 // newListCheck returns an empty check owned by the current session.
 func (r *request) newListCheck() *listCheck {
-	id := uuid.NewString()
+	id := uuid.New().String()
 	path := "/lists/" + r.session.seal("list "+id)
 	return &listCheck{id: id, owner: r.session, path: path, next: path}
 }

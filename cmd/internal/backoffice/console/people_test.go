@@ -9,13 +9,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 

@@ -10,13 +10,14 @@ import (
 	"net/url"
 	"slices"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -187,7 +188,7 @@ func (r *request) correctable(words *people.Renderer) (entries []eventData, err 
 }
 
 // newRequestID returns a request id, which makes a form's submission idempotent.
-func newRequestID() string { return uuid.Must(uuid.NewV7()).String() }
+func newRequestID() string { return uuid.NewV7().String() }
 
 var errLongForm = &mistakeError{"This form is too long", "Dieses Formular ist zu lang"}
 
@@ -278,7 +279,7 @@ func showForm(r *request) error {
 
 	kept, isSent := r.session.outcomes.Load(id)
 	parsed, err := uuid.Parse(id)
-	isExpired := err == nil && time.Since(time.Unix(parsed.Time().UnixTime())) > formLife
+	isExpired := err == nil && time.Since(backend.RequestID(parsed).Time().Std()) > formLife
 	switch {
 	case r.outcome(id) != nil:
 		// The user navigated back to the preview after the write succeeded.

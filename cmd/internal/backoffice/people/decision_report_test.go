@@ -6,11 +6,11 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
@@ -237,7 +237,7 @@ func TestUsesByRulesOfTheirTime(t *testing.T) {
 	between := time.Now()
 	time.Sleep(step)
 	_, _, err := f.node.PutPolicy(context.Background(), backend.PolicyPut{
-		Tenant: tenant.Name, RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
+		Tenant: tenant.Name, RequestID: backend.RequestID(uuid.NewV7()),
 		Document: []byte("notice: {current: 4, min_material: 4}\n" + rulingPolicy +
 			"  lottery: {bases: [consent]}\n"),
 	})

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
@@ -19,7 +20,6 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/transport"
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
@@ -112,7 +112,7 @@ type testTenant struct{ *Tenant }
 func (f *fixture) tenant(t fataler, policy string) testTenant {
 	name := fmt.Sprint("tenant-", f.number.Add(1))
 	_, _, err := f.node.PutPolicy(context.Background(), backend.PolicyPut{
-		Tenant: name, RequestID: backend.RequestID(uuid.Must(uuid.NewV7())),
+		Tenant: name, RequestID: backend.RequestID(uuid.NewV7()),
 		Document: []byte(policy),
 	})
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
@@ -141,7 +141,7 @@ func (l *rollingLoad) write(t *testing.T, caller int) {
 	t.Helper()
 	for i := 0; l.ctx.Err() == nil; i++ {
 		subject := fmt.Sprintf("rolling-%d-%d", caller, i)
-		id := uuid.Must(uuid.NewV7()).String()
+		id := uuid.NewV7().String()
 		request := &consentv1.WriteEventsRequest{RequestId: id, Events: []*consentv1.Event{{
 			Subject: subject, Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
 			Scope: &consentv1.Scope{Permissions: []string{"newsletter/email"}},

@@ -105,11 +105,8 @@ func (f *flags) addRevokedAt(column string) error {
 // cutPair splits KEY=VALUE at the last equals sign, because only the key can contain arbitrary
 // text.
 func cutPair(text string) (key, value string, found bool) {
-	at := strings.LastIndexByte(text, '=')
-	if at < 0 {
-		return strings.TrimSpace(text), "", false
-	}
-	return strings.TrimSpace(text[:at]), strings.TrimSpace(text[at+1:]), true
+	key, value, found = strings.CutLast(text, "=")
+	return strings.TrimSpace(key), strings.TrimSpace(value), found
 }
 
 func (f *flags) setMap(text string) error {

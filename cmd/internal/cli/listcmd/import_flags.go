@@ -140,8 +140,8 @@ const allRowsNames = "withdrawn, objected, undeliverable, suppressed or granted"
 // setAllRows parses an --all-rows value: KIND, or NAME=KIND for one file or sheet.
 func setAllRows(o *lists.Options, text string) error {
 	list, name := "", text
-	if at := strings.LastIndexByte(text, '='); at >= 0 {
-		list, name = strings.TrimSpace(text[:at]), text[at+1:]
+	if before, after, found := strings.CutLast(text, "="); found {
+		list, name = strings.TrimSpace(before), after
 	}
 	kind, _ := cli.ParseEnum[consentv1.EventKind](strings.TrimSpace(name)) // 0 for an unknown name
 	if kind == 0 || (lists.Options{Format: lists.Auto, AllRows: kind}).Validate() != nil {
@@ -160,11 +160,11 @@ func setAllRows(o *lists.Options, text string) error {
 
 // setMeaning parses a word=meaning flag value into a map. example is shown in errors.
 func setMeaning(to *map[string]string, text, example string, possible ...string) error {
-	at := strings.LastIndexByte(text, '=')
-	if at < 0 {
+	word, meaning, found := strings.CutLast(text, "=")
+	if !found {
 		return fmt.Errorf("invalid value %q: expected word=meaning, such as %s", text, example)
 	}
-	word, meaning := strings.TrimSpace(text[:at]), strings.ToLower(strings.TrimSpace(text[at+1:]))
+	word, meaning = strings.TrimSpace(word), strings.ToLower(strings.TrimSpace(meaning))
 	if !slices.Contains(possible, meaning) {
 		last := len(possible) - 1
 		return fmt.Errorf("unknown meaning %q: choose %s or %s", meaning,

@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"uuid"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/api/apierrors"
@@ -15,7 +16,6 @@ import (
 	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/rules/policydiff"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 )
 
@@ -189,13 +189,10 @@ func applyPolicy(ctx context.Context, c *cli.Context, f *policyFlags, path strin
 func putPolicy(
 	ctx context.Context, c *cli.Context, f *policyFlags, document []byte,
 ) (*consentv1.PutPolicyResponse, error) {
-	id, err := uuid.NewV7()
-	if err != nil {
-		return nil, err
-	}
+	id := uuid.NewV7()
 
 	var reply *consentv1.PutPolicyResponse
-	err = c.Call(ctx, func(ctx context.Context, server *cli.Connection) error {
+	err := c.Call(ctx, func(ctx context.Context, server *cli.Connection) error {
 		request := &consentv1.PutPolicyRequest{
 			Tenant:        c.NamedTenant(),
 			Document:      string(document),

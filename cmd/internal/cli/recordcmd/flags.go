@@ -6,13 +6,14 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+	"uuid"
 
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"google.golang.org/protobuf/proto"
@@ -296,7 +297,7 @@ func (f *recordFlags) id() (string, error) {
 		return "", nil
 	}
 	id, err := uuid.Parse(f.requestID)
-	if err != nil || id.Version() != 7 {
+	if err != nil || !backend.RequestID(id).HasTime() {
 		return "", cli.UsageErrorf("invalid --request-id %q: must be a UUIDv7", f.requestID)
 	}
 	return id.String(), nil

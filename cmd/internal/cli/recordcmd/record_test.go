@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -325,7 +325,7 @@ func TestUncoveredEffect(t *testing.T) {
 func TestRequestID(t *testing.T) {
 	t.Parallel()
 	addr := clitest.ShareServer(t)
-	id := uuid.Must(uuid.NewV7()).String()
+	id := uuid.NewV7().String()
 	args := []string{
 		"record", "withdraw", "anna@example.com", "newsletter/email", "--request-id", id, "-o",
 		"json",

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -62,7 +62,7 @@ func grantOf(id string) *consentv1.Event {
 		Scope: &consentv1.Scope{Permissions: []string{byPhone}},
 		Evidence: &consentv1.Evidence{
 			Method: consentv1.Method_METHOD_WEB_FORM, Source: "checkout", NoticeVersion: 3,
-			Reference: "forms/" + uuid.NewString(),
+			Reference: "forms/" + uuid.New().String(),
 		},
 	}
 }

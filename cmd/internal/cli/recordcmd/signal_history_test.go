@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"uuid"
 
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"pgregory.net/rapid"
 
@@ -145,7 +145,7 @@ func (v *visitor) signsForm(permission string) {
 		// The server replaces a future time with one that follows all of the id's events.
 		OccurredAt: timestamppb.New(time.Now().Add(time.Minute)),
 		Evidence: &consentv1.Evidence{
-			Method: consentv1.Method_METHOD_WEB_FORM, Source: "account", Reference: uuid.NewString(),
+			Method: consentv1.Method_METHOD_WEB_FORM, Source: "account", Reference: uuid.New().String(),
 		},
 	})
 }
@@ -574,7 +574,7 @@ func TestSignalIsRetried(t *testing.T) {
 	v := newSite(t).newVisitor(t)
 	var id string
 	for _, signals := range []*consentv1.Signals{v.reject(9), v.accept(5), v.reject(0), {Gpc: true}} {
-		id = uuid.Must(uuid.NewV7()).String()
+		id = uuid.NewV7().String()
 		send := func() { v.record(&consentv1.RecordSignalRequest{Signals: signals, RequestId: id}) }
 		send()
 		v.wantNoGrowth(send)

@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/internal/test/clitest"
@@ -64,7 +64,7 @@ func watchEventCounts(
 
 // erasures returns a request that erases n ids with the given prefix.
 func erasures(prefix string, n int) *consentv1.WriteEventsRequest {
-	request := &consentv1.WriteEventsRequest{RequestId: uuid.Must(uuid.NewV7()).String()}
+	request := &consentv1.WriteEventsRequest{RequestId: uuid.NewV7().String()}
 	for i := range n {
 		request.Events = append(request.Events, &consentv1.Event{
 			Subject: fmt.Sprint(prefix, i), Kind: consentv1.EventKind_EVENT_KIND_ERASED,

@@ -51,7 +51,7 @@ type policyNode interface {
 	PutPolicy(
 		ctx context.Context, p backend.PolicyPut,
 	) (v backend.PolicyVersion, changed bool, err error)
-	NewRequestID() (backend.RequestID, error)
+	NewRequestID() backend.RequestID
 	PolicyNote(tenant string) (note cluster.PolicyNote, found bool, err error)
 	NotePolicy(tenant string, note cluster.PolicyNote) error
 }
@@ -130,10 +130,7 @@ func (f *policyFile) skipIfEmpty(ctx context.Context) (isEmpty bool, err error) 
 
 // apply replaces the newest policy with the file, logs the reason, and saves the checksum.
 func (f *policyFile) apply(ctx context.Context, newest backend.PolicyVersion, reason string) error {
-	id, err := f.node.NewRequestID()
-	if err != nil {
-		return err
-	}
+	id := f.node.NewRequestID()
 	put := backend.PolicyPut{
 		Tenant:    f.tenant,
 		RequestID: id,

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -20,7 +21,6 @@ import (
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/google/uuid"
 )
 
 // policyReplica is a replica for tests of policy files.
@@ -52,12 +52,9 @@ func (n *policyReplica) start(t *testing.T, document string) {
 // apply applies a policy the way the "policy apply" command does.
 func (n *policyReplica) apply(t *testing.T, document string) {
 	t.Helper()
-	id, err := uuid.NewV7()
-	if err == nil {
-		_, _, err = n.PutPolicy(t.Context(), backend.PolicyPut{
-			Tenant: "shop", RequestID: backend.RequestID(id), Document: []byte(document),
-		})
-	}
+	_, _, err := n.PutPolicy(t.Context(), backend.PolicyPut{
+		Tenant: "shop", RequestID: backend.RequestID(uuid.NewV7()), Document: []byte(document),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

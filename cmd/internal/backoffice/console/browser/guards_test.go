@@ -5,8 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
-
-	"github.com/google/uuid"
+	"uuid"
 
 	"github.com/chromedp/chromedp"
 
@@ -26,7 +25,7 @@ func TestCrossOriginForms(t *testing.T) {
 <input name="confirmed" value="yes"><input name="request_id" value="%s"><input name="scope" value="*">
 <input name="kind" value="marketing"><input name="again" value="%s"><button>Win a prize</button></form>`
 	foreign := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		fmt.Fprintf(w, form, site, r.URL.Path, uuid.Must(uuid.NewV7()), anna)
+		fmt.Fprintf(w, form, site, r.URL.Path, uuid.NewV7(), anna)
 	}))
 	t.Cleanup(foreign.Close)
 	before := len(s.events(anna))
