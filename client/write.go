@@ -332,7 +332,8 @@ func (c *Client) fillDefaults(tenant, requestID *string) {
 
 	// The id gets the estimated leader time, because the request's consents are dated from it.
 	at, _ := c.leader.time(c.o.now())
-	*requestID = uuid.UUID(backend.NewRequestID(consent.TimeOf(at))).String()
+	id := backend.RequestID(uuid.NewV7()).WithTime(consent.TimeOf(at))
+	*requestID = uuid.UUID(id).String()
 }
 
 // writeRequest is a write whose request id serves as an idempotency key.

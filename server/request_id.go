@@ -51,9 +51,9 @@ func requestTime(id backend.RequestID) consent.Time {
 // newRequestID returns a UUIDv7. It uses cluster time if a view is available, because the local
 // clock may be wrong.
 func (c *sharedState) newRequestID(ctx context.Context) backend.RequestID {
-	view, err := c.State.View(ctx, consent.Consistency{})
-	if err != nil {
-		return backend.RequestID(uuid.NewV7())
+	id := backend.RequestID(uuid.NewV7())
+	if view, err := c.State.View(ctx, consent.Consistency{}); err == nil {
+		return id.WithTime(c.views.ClusterTime(view))
 	}
-	return backend.NewRequestID(c.views.ClusterTime(view))
+	return id
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"uuid"
 
 	"github.com/consentd/consentd/cluster/internal/clock"
 	"github.com/consentd/consentd/cluster/internal/election"
@@ -114,7 +115,7 @@ func (*testFollower) WaitRetry(ctx context.Context, _ *election.Epoch, backoff t
 // newWrite returns a write command with a unique request id.
 func newWrite(t *testing.T) store.Command {
 	t.Helper()
-	id := backend.NewRequestID(consent.TimeOf(time.Now()))
+	id := backend.RequestID(uuid.NewV7()).WithTime(consent.TimeOf(time.Now()))
 	return store.Command{Write: &store.WriteCommand{
 		Tenant: "shop", RequestID: id,
 		Events: []store.KeyedEvent{{Event: event.Event{Kind: event.Withdrawn}}},

@@ -2,15 +2,16 @@ package proposal
 
 import (
 	"testing"
+	"uuid"
 
 	"github.com/consentd/consentd/internal/api/backend"
 )
 
 func TestRetryGetsTheSameDerivedID(t *testing.T) {
 	const now = 6_000_000 * derivedIDStep
-	id := backend.NewRequestID(1)
+	id := backend.RequestID(uuid.NewV7()).WithTime(1)
 	if id.Time() != 1 {
-		t.Fatalf("NewRequestID(1) = %x (time %d), want time 1", id, id.Time())
+		t.Fatalf("WithTime(1) = %x (time %d), want time 1", id, id.Time())
 	}
 
 	derived := DeriveRequestID(id, now)

@@ -29,10 +29,10 @@ var checklistJobs = map[string]func(*checklistCaller){
 	"Migrate consents":                                                         migrateConsents,
 	"Rehearse the migration, limited by `--tenants rehearsal`":                 rehearseMigration,
 	"Operate the cluster, apply policies, and purge the rehearsal":             operateCluster,
-	"Scrape metrics":                                                           observeCluster,
-	"Take backups":                                                             takeBackups,
-	"Benchmark, limited by `--tenants bench,bench-ads`":                        runBenchmark,
-	"Use the console for data protection":                                      useConsole,
+	"Scrape metrics": observeCluster,
+	"Take backups":   takeBackups,
+	"Benchmark, limited by `--tenants bench,bench-ads`": runBenchmark,
+	"Use the console for data protection":               useConsole,
 }
 
 // checklistRow is a row of the checklist's table of roles.

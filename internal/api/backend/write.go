@@ -3,7 +3,6 @@ package backend
 import (
 	"context"
 	"encoding/binary"
-	"uuid"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules"
@@ -33,9 +32,6 @@ func (id RequestID) WithTime(at consent.Time) RequestID {
 	binary.BigEndian.PutUint64(id[:], uint64(at)<<16|uint64(following))
 	return id
 }
-
-// NewRequestID returns a random UUIDv7 with the given time.
-func NewRequestID(at consent.Time) RequestID { return RequestID(uuid.NewV7()).WithTime(at) }
 
 // MaxRowEvents is the maximum number of events in an import row. Rows are never split.
 const MaxRowEvents = 64

@@ -76,7 +76,7 @@ func (f *EndpointConfig) Add(cmd *cobra.Command) {
 			"ops_listen, http_listen and pid")
 
 	flags.TextVar(&f.LogLevel, "log-level", slog.LevelInfo,
-		"log level: debug, info, warn or error; replicas write the audit log at every level")
+		"log `level`: debug, info, warn or error; replicas write the audit log at every level")
 	flags.BoolVar(&f.pprof, "pprof", false, "serve Go profiles at /debug/pprof/ on --ops-listen")
 	flags.IntVar(&f.maxInFlight, "max-in-flight", server.DefaultInFlight,
 		"concurrency limit; excess requests are rejected with OVERLOADED, large batches first")

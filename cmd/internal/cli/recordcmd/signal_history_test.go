@@ -145,7 +145,8 @@ func (v *visitor) signsForm(permission string) {
 		// The server replaces a future time with one that follows all of the id's events.
 		OccurredAt: timestamppb.New(time.Now().Add(time.Minute)),
 		Evidence: &consentv1.Evidence{
-			Method: consentv1.Method_METHOD_WEB_FORM, Source: "account", Reference: uuid.New().String(),
+			Method: consentv1.Method_METHOD_WEB_FORM, Source: "account",
+			Reference: uuid.New().String(),
 		},
 	})
 }
