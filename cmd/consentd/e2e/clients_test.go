@@ -127,6 +127,17 @@ func TestExampleClientsAuthenticate(t *testing.T) {
 		if err != nil || !strings.Contains(out, `"allowed":false`) {
 			t.Errorf("runNode() with a token = %q, %v, want a denial", out, err)
 		}
+
+		other := testnet.FreeAddress(t)
+		wrong := testca.New(t).Issue(t, "api", func(c *x509.Certificate) {
+			c.IPAddresses = []net.IP{net.ParseIP("192.0.2.1")}
+		})
+		clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--listen", other,
+			"--tls-cert", wrong.Cert, "--tls-key", wrong.Key)
+		out, err = runNode(t, "newsletter/email", "CONSENTD_ADDR="+other, "CONSENTD_CA="+wrong.CA)
+		if err == nil || !strings.Contains(out, "does not match certificate") {
+			t.Errorf("runNode() with another host's certificate = %q, %v, want an error", out, err)
+		}
 	})
 }
 

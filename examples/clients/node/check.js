@@ -3,7 +3,9 @@
 'use strict';
 
 const fs = require('node:fs');
+const { isIP } = require('node:net');
 const path = require('node:path');
+const { checkServerIdentity } = require('node:tls');
 const { promisify } = require('node:util');
 const grpc = require('@grpc/grpc-js');
 const protoLoader = require('@grpc/proto-loader');
@@ -32,11 +34,23 @@ function connect(address, ca) {
   if (!ca && !LOCAL_ADDRESS.test(address)) {
     throw new Error(`${address} needs TLS: set CONSENTD_CA, or use an address like localhost:7433`);
   }
-  const { createSsl, createInsecure } = grpc.credentials;
-  const credentials = ca ? createSsl(fs.readFileSync(ca)) : createInsecure();
 
   // The default backoff would prolong an outage by up to two minutes.
+  /** @type {grpc.ChannelOptions} */
   const options = { 'grpc.max_reconnect_backoff_ms': 1000 };
+
+  // grpc-js sends the host as the TLS server name, where Node rejects an IP address. So send a
+  // placeholder, and verify the certificate against the address.
+  /** @type {grpc.VerifyOptions} */
+  const verify = {};
+  const host = address.replace(/^\[|\]?:\d+$/g, '');
+  if (ca && isIP(host)) {
+    options['grpc.ssl_target_name_override'] = 'consentd.invalid';
+    verify.checkServerIdentity = (_, certificate) => checkServerIdentity(host, certificate);
+  }
+
+  const { createSsl, createInsecure } = grpc.credentials;
+  const credentials = ca ? createSsl(fs.readFileSync(ca), null, null, verify) : createInsecure();
   return new protos.consent.v1.PermissionService(address, credentials, options);
 }
 
