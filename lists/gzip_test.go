@@ -21,7 +21,7 @@ func packGzip(t rapid.TB, texts ...string) string {
 	t.Helper()
 	var packed strings.Builder
 	for _, text := range texts {
-		member := gzip.NewWriter(&packed)
+		member := must[*gzip.Writer](t)(gzip.NewWriterLevel(&packed, gzip.BestCompression))
 		must[int](t)(io.WriteString(member, text))
 		noError(t, member.Close())
 	}
