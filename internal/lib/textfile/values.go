@@ -232,6 +232,9 @@ func (d *Documents) member() error {
 		switch token {
 		case json.Delim('['), json.Delim('{'):
 			d.inArray = key == d.array && depth == 0
+			if d.inArray && token == json.Delim('{') {
+				return fmt.Errorf("%q must be an array", d.array)
+			}
 			if d.inArray {
 				return nil
 			}
