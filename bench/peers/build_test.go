@@ -17,7 +17,7 @@ type module struct{ path, version, command string }
 var (
 	openFGAModule = module{"github.com/openfga/openfga", "v1.23.1", "./cmd/openfga"}
 	spiceDBModule = module{"github.com/authzed/spicedb", "v1.57.1", "./cmd/spicedb"}
-	cerbosModule  = module{"github.com/cerbos/cerbos", "v0.57.0", "./cmd/cerbos"}
+	cerbosModule  = module{"github.com/cerbos/cerbos", "v0.55.0", "./cmd/cerbos"}
 )
 
 // build compiles the server in its own module, with its upstream dependency versions. A shared
