@@ -10,8 +10,7 @@ import (
 	"testing"
 )
 
-// module identifies the Go module of a competing server. Each version is the newest that builds
-// with the Go version in go.mod.
+// module identifies the Go module of a competing server, in the version of the published results.
 type module struct{ path, version, command string }
 
 var (
