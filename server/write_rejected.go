@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -222,10 +221,10 @@ func (t *writeTenant) contentID(r *consentv1.WriteEventsRequest, callerID string
 	// After a restore or a purge, the same content has to be written again.
 	content = fmt.Appendf(content, " %d %d %s", t.tenant.Epoch, t.tenant.Number, callerID)
 	sum := sha256.Sum256(content)
-	id := uuid.UUID(sum[:16])
+	id := uuid.UUID(backend.RequestID(sum[:16]).WithTime(at))
 
-	// Set the timestamp, the version and the variant (RFC 9562).
-	binary.BigEndian.PutUint64(id[:], uint64(at)<<16|0x7000|uint64(id[6]&0x0f)<<8|uint64(id[7]))
+	// Set the version and the variant (RFC 9562).
+	id[6] = id[6]&0x0f | 0x70
 	id[8] = id[8]&0x3f | 0x80
 	return id.String()
 }
