@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/test/logtest"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	"github.com/consentd/consentd/server"
 	"google.golang.org/grpc"
@@ -61,8 +62,8 @@ func TestOneCluster(t *testing.T) {
 			}
 		}), counter
 	}
-	reused, _ := serve("127.0.0.1:0", "own")
-	own, asked := serve("127.0.0.1:0", "own")
+	reused, _ := serve(testnet.FreeAddress(t), "own")
+	own, asked := serve(testnet.FreeAddress(t), "own")
 	log := new(logtest.Recorder)
 	c := dial(t, reused.address+","+own.address, WithTimeout(200*time.Millisecond),
 		WithLogger(log.Logger()))
@@ -147,7 +148,7 @@ func TestReplacedCluster(t *testing.T) {
 					o.ClusterID = func() string { return cluster }
 				})
 			}
-			first := serve("127.0.0.1:0", test.first)
+			first := serve(testnet.FreeAddress(t), test.first)
 			log := new(logtest.Recorder)
 			c := dial(t, first.address, append(test.options, WithLogger(log.Logger()),
 				WithTimeout(300*time.Millisecond), WithWriteTimeout(300*time.Millisecond))...)
@@ -191,7 +192,7 @@ func TestReplacedCluster(t *testing.T) {
 func TestStartingReplicaOfAnotherCluster(t *testing.T) {
 	t.Parallel()
 	r := readOnlyFixture(t, 0)
-	own := r.serve(t, "127.0.0.1:0", func(o *server.Options) {
+	own := r.serve(t, testnet.FreeAddress(t), func(o *server.Options) {
 		o.ClusterID = func() string { return "own" }
 	})
 	c := dial(t, own.address, WithTimeout(300*time.Millisecond),

@@ -16,6 +16,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/test/testnet"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
 	"go.uber.org/goleak"
@@ -151,7 +152,7 @@ func (r *fixture) serveAll(tb testing.TB, servers int, change ...func(*server.Op
 	tb.Helper()
 	awaitNil(tb, r.node.Ready)
 	for range servers {
-		r.servers = append(r.servers, r.serve(tb, "127.0.0.1:0", change...))
+		r.servers = append(r.servers, r.serve(tb, testnet.FreeAddress(tb), change...))
 	}
 }
 
@@ -175,6 +176,8 @@ func (r *fixture) serve(
 	network, path := "tcp", address
 	if socket, found := strings.CutPrefix(address, "unix://"); found {
 		network, path = "unix", socket
+	} else {
+		testnet.WaitFree(tb, address)
 	}
 	listener, err := (&net.ListenConfig{}).Listen(tb.Context(), network, path)
 	if err != nil {

@@ -108,6 +108,7 @@ func (b *bootReplica) open() {
 
 func (b *bootReplica) openAt(listen string) {
 	b.cluster.tb.Helper()
+	testnet.WaitFree(b.cluster.tb, listen)
 	mux, err := OpenPeerMux(context.Background(), PeerMuxOptions{Listen: listen})
 	if err != nil {
 		b.cluster.tb.Fatal(err)

@@ -102,6 +102,9 @@ func (c *realCluster) addresses() []string {
 func (r *realReplica) start() <-chan error {
 	tb := r.cluster.tb
 	tb.Helper()
+	testnet.WaitFree(tb, r.peerAddress)
+	testnet.WaitFree(tb, r.listen)
+
 	mux, err := OpenPeerMux(context.Background(), PeerMuxOptions{
 		Listen: r.peerAddress, Advertise: r.advertised,
 	})

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/consentd/consentd/internal/test/testwait"
 )
 
 // host returns a loopback IP unique to this test process, so that other processes can't take a
@@ -40,6 +42,14 @@ func FreeAddress(tb testing.TB) string {
 			return address
 		}
 	}
+}
+
+// WaitFree waits until a server can listen on a TCP address. A test calls it before it restarts a
+// server in its own process. If a parallel test starts a program meanwhile, the forked process
+// holds a copy of the closed listener, and thereby the port, until it calls exec.
+func WaitFree(tb testing.TB, address string) {
+	tb.Helper()
+	testwait.For(tb, address+" to be free", func() bool { return isFree(address) })
 }
 
 // SocketPath returns an unused path for a Unix socket. macOS limits such a path to 103 bytes, and

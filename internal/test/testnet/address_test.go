@@ -23,8 +23,8 @@ func TestFreeAddress(t *testing.T) {
 	listener.Close()
 }
 
-// TestAddressesStayFreeDuringForks calls FreeAddress while other goroutines start processes, as
-// parallel tests do.
+// TestAddressesStayFreeDuringForks starts and restarts listeners while other goroutines start
+// processes, as parallel tests do.
 func TestAddressesStayFreeDuringForks(t *testing.T) {
 	testlong.Skip(t)
 	if runtime.GOOS != "linux" {
@@ -43,11 +43,18 @@ func TestAddressesStayFreeDuringForks(t *testing.T) {
 		})
 	}
 
-	for range 1000 {
-		listener, err := net.Listen("tcp", FreeAddress(t))
+	listen := func(address string) {
+		t.Helper()
+		listener, err := net.Listen("tcp", address)
 		if err != nil {
 			t.Fatal(err)
 		}
 		listener.Close()
+	}
+	for range 1000 {
+		address := FreeAddress(t)
+		listen(address)
+		WaitFree(t, address)
+		listen(address)
 	}
 }
