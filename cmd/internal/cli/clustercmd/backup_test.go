@@ -220,6 +220,23 @@ func TestUploadStaysCompressed(t *testing.T) {
 	}
 }
 
+// A cluster that has lost its data needs --replace once somebody has applied a policy. The restore
+// then has no opt-outs to keep, so its output must not suggest that only consents are missing.
+func TestEveryRestoreMentionsMissingOptOuts(t *testing.T) {
+	t.Parallel()
+	file := clitest.WriteFile(t, "backup", "a backup")
+
+	for _, flags := range [][]string{nil, {"--replace"}, {"--replace", "--drop-denials"}} {
+		addr, _ := startRecordingRestore(t, version.OldestRules)
+		got := clitest.Must(t, addr, append([]string{"cluster", "restore", file}, flags...)...)
+
+		const want = "record them again before you contact anybody, and repeat the erasures"
+		if !strings.Contains(got, want) {
+			t.Errorf("cluster restore %v = %q, want it to contain %q", flags, got, want)
+		}
+	}
+}
+
 // An outdated cluster would discard the opt-outs that the backup lacks.
 func TestRestoreRefusesOutdatedCluster(t *testing.T) {
 	t.Parallel()

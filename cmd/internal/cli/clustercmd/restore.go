@@ -127,6 +127,7 @@ func restore(
 // printKept prints which of the writes since the backup remain, and which are missing.
 // keepsRestrictions is set for --replace without --drop-denials.
 func printKept(w io.Writer, reply *consentv1.RestoreResponse, keepsRestrictions bool) {
+	const remedy = "record them again before you contact anybody, and repeat the erasures"
 	since := cli.TimeCell(reply.GetBackedUpAt())
 	kept := wording.CountOf(reply.GetDenialsKept(), "event")
 
@@ -137,8 +138,7 @@ func printKept(w io.Writer, reply *consentv1.RestoreResponse, keepsRestrictions 
 				"including those recorded during the restore)\n", kept)
 			missing = "other opt-outs"
 		}
-		fmt.Fprintf(w, "%s since %s are missing: record them again before you contact anybody, "+
-			"and repeat the erasures\n", missing, since)
+		fmt.Fprintf(w, "%s since %s are missing: %s\n", missing, since, remedy)
 		return
 	}
 
@@ -154,6 +154,10 @@ func printKept(w io.Writer, reply *consentv1.RestoreResponse, keepsRestrictions 
 	}
 	fmt.Fprintf(w, "new consents since %s are missing, unless they have a start or end date\n",
 		since)
+
+	// The restore keeps only the opt-outs that this cluster had.
+	fmt.Fprintf(w, "if the cluster had lost its data, or the backup is from another cluster, "+
+		"opt-outs since then are missing too: %s\n", remedy)
 }
 
 // restoreFile restores a backup with the options in the first message, and shows the progress.
