@@ -119,18 +119,24 @@ func typedNumbers(text, country string) (dialled, bare []string) {
 		case prefix != "": // the run is the end of an id, such as K-0171234
 		case first == '+' || first == '0':
 			dialled = append(dialled, run)
-		case suffix == "" && isNationalFormat(run, country):
+		case suffix == "" && isDialable(run, country):
 			bare = append(bare, run)
 		}
 	}
 	return dialled, bare
 }
 
-// isNationalFormat reports whether run is a valid number as it is dialled within a country. That
-// includes the trunk prefix if the country has one, so 30123456 isn't Berlin's 030 123456.
-func isNationalFormat(run, country string) bool {
-	number, err := phonenumbers.ParseAndKeepRawInput(run, strings.ToUpper(country))
-	return err == nil && phonenumbers.VALID.Verify(number, run)
+// isDialable reports whether run is a valid number that starts with the country's calling code, or
+// with its trunk prefix if it has one. So 4930123456 is Berlin's 030 123456, but 30123456 isn't.
+func isDialable(run, country string) bool {
+	region := strings.ToUpper(country)
+	international, err := phonenumbers.Parse("+"+run, "")
+	if err == nil && phonenumbers.IsValidNumberForRegion(international, region) {
+		return true
+	}
+
+	national, err := phonenumbers.ParseAndKeepRawInput(run, region)
+	return err == nil && phonenumbers.VALID.Verify(national, run)
 }
 
 // digitGroups matches a run of digits and separators. Its submatches are a character that joins the

@@ -101,12 +101,15 @@ func TestParseSubject(t *testing.T) {
 		{"id=377 031 8304", "IT", []string{"id=377 031 8304"}},
 		{"30123456-ab12", "DE", []string{"30123456-ab12"}},
 
-		// Beside other text, digits without the country's trunk prefix aren't a phone number.
+		// Beside other text, digits with neither the trunk prefix nor the country code aren't a
+		// phone number.
 		{"ida@example.org, Kundennr. 30123456", "DE", []string{ida}},
 		{"Kunde 89123456", "de", []string{"Kunde 89123456"}},
 		{"Kunde 14155552671", "DE", []string{"Kunde 14155552671"}},
 		{"Ticket 4471 0171 1234567", "DE", []string{"Ticket 4471 0171 1234567"}},
 		{"Client 612345678", "FR", []string{"Client 612345678"}},
+		{"ida@example.org 491711234567", "DE", []string{ida, phone}},
+		{"ida@example.org, 49 171 1234567", "de", []string{ida, phone}},
 		{"Tel. 1-650-253-0000", "us", []string{"Tel. 1-650-253-0000", "+16502530000"}},
 
 		{"+49 171 1234567 (privat)", "", []string{phone}},
