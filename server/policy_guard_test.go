@@ -115,7 +115,10 @@ func TestPolicyGuard(t *testing.T) {
 	withdrawal := eventOf(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, "a")
 	withdrawal.OccurredAt = ago(100 * 24 * time.Hour)
 	oldConsent := grant(anna, "a", func(e *consentv1.Event) { e.OccurredAt = ago(72 * time.Hour) })
+	refusesLetters := objection(anna)
+	refusesLetters.Scope = &consentv1.Scope{Channels: []string{"letter"}}
 
+	const letters, byLetter = "channels: {letter: post}\n", ", channels: {letter: }"
 	const onePerson = "would allow 1 person who has opted out"
 	const anyScans, noScan = false, true
 	r := newGuardRig(t)
@@ -142,6 +145,11 @@ func TestPolicyGuard(t *testing.T) {
 			events{withdrawal}, onePerson, anyScans},
 		{"rename that keeps a suppression",
 			[]string{purposes("a", profiling), purposes("b", profiling)}, suppressed, "", anyScans},
+		{"rename of a purpose and its channel, in two steps", []string{
+			letters + purposes("a", noAds+byLetter),
+			letters + purposes("a", noAds+byLetter, "b", noAds+byPost),
+			letters + purposes("b", noAds+byPost),
+		}, events{refusesLetters}, onePerson, anyScans},
 		{"remove, then add", []string{purposes("a", noAds), purposes(), purposes("b", noAds)},
 			objects, onePerson, anyScans},
 		{"remove, add something else, then add", []string{

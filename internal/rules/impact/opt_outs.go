@@ -232,10 +232,12 @@ func (p *predecessor) isOverriddenBy(s *link, r rules.Record, now consent.Time) 
 	return false
 }
 
-// isNamedIn reports whether the person has opted out of the permission or its purpose by name.
+// isNamedIn reports whether the person has opted out of the permission, its purpose or its channel
+// by name.
 func (p *predecessor) isNamedIn(r rules.Record) bool {
-	names := r.OptOuts()
-	return slices.Contains(names, p.permission.ID) || slices.Contains(names, p.permission.PurposeID)
+	names, old := r.OptOuts(), p.permission
+	namesChannel := old.ChannelID != 0 && slices.Contains(names, old.ChannelID)
+	return namesChannel || slices.Contains(names, old.ID) || slices.Contains(names, old.PurposeID)
 }
 
 // denies reports whether an opt-out denies the permission. hasConsent is set if the new policy
