@@ -87,7 +87,8 @@ type Options struct {
 	AtLatest time.Time
 	// Zone is the time zone for timestamps without one. If it is nil, a consent gets the earliest
 	// possible time, and a blocking event the latest. Mailchimp exports are always read as UTC.
-	// A column whose name states a zone, such as created_at_utc, is always read in that zone.
+	// If a column's name states another zone, such as created_at_utc, a consent gets the earlier of
+	// the two readings, and a blocking event the later.
 	Zone *time.Location
 	// DateOrder is the order of numeric dates such as 05/06/2019. DateOrderUnknown selects the
 	// order that fits all dates of a column.

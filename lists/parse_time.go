@@ -96,7 +96,7 @@ func ParseTime(text string, zone *time.Location) (TimeRange, error) {
 // timeColumn parses the timestamps in a column.
 type timeColumn struct {
 	*dates.Column
-	fallback *time.Location // the list's time zone, used if the column states none; nil if unknown
+	zone dates.ColumnZone
 }
 
 // errNoTimes is returned when a time is read from a non-timestamp column (a nil timeColumn).
@@ -117,13 +117,13 @@ func (c *timeColumn) read(cell string) (interval, error) {
 	if err != nil {
 		return interval{}, timeError(text, err)
 	}
-	at := read.Range(cmp.Or(c.Zone, c.fallback))
-	if !isRecordable(at.Earliest) {
+	earliest, latest := c.zone.Bounds(read)
+	if !isRecordable(earliest) {
 		return interval{}, rowError(reasonUnreadableTime, "%s is outside the years 1970 to 2248",
 			quoteValue(text))
 	}
-	length := at.Latest.Sub(at.Earliest) + time.Millisecond // both ends are inclusive
-	return interval{start: at.Earliest.UTC(), length: length}, nil
+	length := latest.Sub(earliest) + time.Millisecond // both ends are inclusive
+	return interval{start: earliest.UTC(), length: length}, nil
 }
 
 // timeError annotates an error from package dates with the quoted input.

@@ -12,7 +12,7 @@ import (
 
 // newTimes returns a timeColumn that has observed the given values.
 func newTimes(zone *time.Location, values ...string) *timeColumn {
-	column := &timeColumn{dates.NewColumn(dates.UnknownOrder), zone}
+	column := &timeColumn{dates.NewColumn(dates.UnknownOrder), dates.NewColumnZone("", zone)}
 	for _, value := range values {
 		column.Observe(cleanText(value))
 	}
@@ -172,28 +172,46 @@ func TestAmbiguousFlagSuggestsISO(t *testing.T) {
 	hasText(t, "ParseTime", err, "YYYY-MM-DD")
 }
 
-// TestZoneInColumnName checks that the zone in a column's name overrides Options.Zone.
+// A column's name and Options.Zone may disagree, and either may be wrong. Neither reading may then
+// let a consent override an opt-out.
 func TestZoneInColumnName(t *testing.T) {
-	for _, tt := range []struct{ column, zone, want string }{
-		{"unsubscribed_at_utc", "UTC", "10:00:00"},
-		{"unsubscribed_at (UTC)", "UTC", "10:00:00"},
-		{"Unsubscribed At GMT", "UTC", "10:00:00"},
-		{"unsubscribed_at (GMT-5)", "UTC-5", "15:00:00"},
+	east, west := time.FixedZone("CEST", 2*60*60), time.FixedZone("EST", -5*60*60)
+	for _, tt := range []struct {
+		label              string
+		zone               *time.Location
+		granted, withdrawn string
+	}{
+		{"UTC", time.UTC, "10T10:00", "10T10:00"},
+		{"UTC", east, "10T08:00", "10T10:00"},
+		{"UTC", west, "10T10:00", "10T15:00"},
+		{"(GMT-5)", west, "10T15:00", "10T15:00"},
+		{"(GMT-5)", east, "10T08:00", "10T15:00"},
+		{"(UTC/GMT -5)", west, "10T15:00", "10T15:00"},
+		{"(UTC+01:00) Berlin", east, "10T08:00", "10T09:00"},
+		{"(GMT/local)", west, "10T10:00", "10T15:00"},
+		{"(GMT/local)", nil, "09T20:00", "10T22:00"},
 	} {
-		list := "email,status," + tt.column + "\na@example.org,unsubscribed,2024-06-10 10:00:00\n"
-		mapped := map[string]string{"subject": "email", "withdrawn_at": tt.column}
-
-		for _, zone := range []*time.Location{nil, time.FixedZone("CEST", 2*60*60)} {
-			for _, o := range []Options{
-				{Permission: "newsletter/email", Zone: zone, Format: Auto},
-				{Permission: "newsletter/email", Zone: zone, Format: CSV, Columns: mapped},
-			} {
-				r := openList(t, o, writeList(t, "list.csv", list))
-				schema := r.Schemas()[0]
-				equal(t, tt.column+": zone", schema.Zone, tt.zone)
-				equal(t, tt.column+": lacks a zone", schema.LacksZone, false)
-				hasText(t, tt.column, formatRow(readAll(t, r)[0]), "withdrawn 2024-06-10T"+tt.want)
+		for kind, want := range map[string]string{"granted": tt.granted, "withdrawn": tt.withdrawn} {
+			column := "Date " + tt.label
+			list := "email,\"" + column + "\"\na@example.org,2024-06-10 10:00:00\n"
+			o := Options{
+				Permission: "newsletter/email",
+				Zone:       tt.zone,
+				Format:     CSV,
+				Columns:    map[string]string{"subject": "email", kind + "_at": column},
 			}
+
+			row := readAll(t, openList(t, o, writeList(t, "list.csv", list)))[0]
+			hasText(t, column+" in "+tt.zone.String(), formatRow(row), kind+" 2024-06-"+want)
 		}
 	}
+}
+
+// A list without a mapping gets the same care.
+func TestZoneInInferredColumnName(t *testing.T) {
+	const list = "email,status,unsubscribed_at_utc\na@example.org,unsubscribed,2024-06-10 10:00:00\n"
+	o := Options{Permission: "newsletter/email", Format: Auto, Zone: time.FixedZone("", 2*60*60)}
+
+	row := readAll(t, openList(t, o, writeList(t, "list.csv", list)))[0]
+	hasText(t, "row", formatRow(row), "withdrawn 2024-06-10T10:00:00")
 }

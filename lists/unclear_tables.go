@@ -357,7 +357,7 @@ func (s *inferredSchema) describeTimes(f *file, c *consentColumns) {
 			// profile.dates.LacksZone considers only values with a time of day, so check for dates
 			// such as 2023-06-25 here.
 			isDay := strings.Contains(word, "-") && !strings.Contains(word, ":")
-			t.LacksZone = t.LacksZone || (isDay && profile.dates.Zone == nil)
+			t.LacksZone = t.LacksZone || isDay
 		}
 		t.LacksZone = t.LacksZone || profile.dates.LacksZone
 	}

@@ -78,12 +78,9 @@ const (
 type Column struct {
 	// Stated is the user-specified order of day and month, used if the values are ambiguous.
 	Stated Order
-	// Zone is the zone that the column states for values without one, or nil. See ZoneInName.
-	Zone *time.Location
 	// HasClock is set if a value has a time of day.
 	HasClock bool
-	// LacksZone is set if a value other than a placeholder has a time of day, but neither it nor
-	// the column has a zone.
+	// LacksZone is set if a value other than a placeholder has a time of day, but no zone.
 	LacksZone bool
 
 	now                time.Time // rules out future readings, such as 2031 for 31-05-23
@@ -118,7 +115,7 @@ func (c *Column) Observe(text string) {
 	c.values++
 	written, ok := parse(text)
 	c.HasClock = c.HasClock || written.precision > 0
-	if !c.LacksZone && written.precision > 0 && written.zone == nil && c.Zone == nil {
+	if !c.LacksZone && written.precision > 0 && written.zone == nil {
 		_, err := c.Read(text)
 		c.LacksZone = !errors.Is(err, ErrNoDate)
 	}

@@ -9,15 +9,15 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
+	"github.com/consentd/consentd/internal/lib/dates"
 	"github.com/consentd/consentd/internal/lib/textfile"
 )
 
 // column is a column that the layout names.
 type column struct {
 	name, flag string
-	zone       *time.Location // the zone that the name states, or else the layout's; nil if unknown
+	zone       dates.ColumnZone
 	// isSeen is set once the column appears in any file. JSON Lines files have no header, and
 	// BigQuery omits null fields, so a misspelled name can be detected only after the last row.
 	isSeen bool

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/lib/dates"
@@ -98,7 +97,7 @@ func (p *rowParser) addColumn(name, flag string) (index int) {
 	if name == "" {
 		return noColumn
 	}
-	zone := cmp.Or(dates.ZoneInName(name), p.layout.Zone)
+	zone := dates.NewColumnZone(name, p.layout.Zone)
 	p.columns = append(p.columns, column{name: name, flag: flag, zone: zone})
 	return len(p.columns) - 1
 }
@@ -132,9 +131,9 @@ func cellAt(cells []string, index int) string {
 }
 
 // timeCell returns the cell at index, and the time zone of its column.
-func (p *rowParser) timeCell(cells []string, index int) (string, *time.Location) {
+func (p *rowParser) timeCell(cells []string, index int) (string, dates.ColumnZone) {
 	if index == noColumn {
-		return "", nil
+		return "", dates.ColumnZone{}
 	}
 	return cellAt(cells, index), p.columns[index].zone
 }

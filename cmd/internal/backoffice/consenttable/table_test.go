@@ -641,15 +641,21 @@ func FuzzTable(f *testing.F) {
 	})
 }
 
-// TestZoneInColumnName checks that the zone in a column's name overrides Layout.Zone.
+// If a column's name and Layout.Zone disagree, an opt-out gets the later reading, and a consent the
+// earlier one.
 func TestZoneInColumnName(t *testing.T) {
-	for _, zone := range []*time.Location{nil, time.FixedZone("CEST", 2*60*60)} {
+	const table = "id,ads,at_utc\n7,f,2024-06-10 10:00:00\n8,t,2024-06-10 10:00:00\n"
+	for hours, want := range map[int][]string{
+		0:  {"7 withdrawn ads 2024-06-10 10:00:00", "8 granted ads 2024-06-10 10:00:00"},
+		2:  {"7 withdrawn ads 2024-06-10 10:00:00", "8 granted ads 2024-06-10 08:00:00"},
+		-5: {"7 withdrawn ads 2024-06-10 15:00:00", "8 granted ads 2024-06-10 10:00:00"},
+	} {
+		zone := time.FixedZone("", hours*60*60)
 		l := with(wideLayout(), func(l *Layout) { l.ChosenAt, l.Zone = "at_utc", zone })
-		events, err := readEvents(t, l, writeFiles(t, "id,ads,at_utc\n7,f,2024-06-10 10:00:00\n"))
+		events, err := readEvents(t, l, writeFiles(t, table))
 
-		want := []string{"7 withdrawn ads 2024-06-10 10:00:00"}
 		if diff := cmp.Diff(want, describe(events)); diff != "" {
-			t.Errorf("Read() in zone %v = %v, mismatch (-want +got):\n%s", zone, err, diff)
+			t.Errorf("Read() in UTC%+d = %v, mismatch (-want +got):\n%s", hours, err, diff)
 		}
 	}
 }

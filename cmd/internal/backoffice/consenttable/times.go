@@ -62,7 +62,7 @@ func parseWritten(cell string) (written dates.Time, isNever, isValid bool) {
 }
 
 // parseAnyTime parses a time in the past or in the future. zone applies if the cell states none.
-func parseAnyTime(cell string, zone *time.Location) (Interval, *problem) {
+func parseAnyTime(cell string, zone dates.ColumnZone) (Interval, *problem) {
 	written, isNever, isValid := parseWritten(cell)
 	switch {
 	case isNever:
@@ -85,20 +85,20 @@ func parseAnyTime(cell string, zone *time.Location) (Interval, *problem) {
 			what:   "placeholder time " + quote(cell),
 			remedy: "export NULL or the real time instead",
 		}
-	case written.Zone == nil && zone == nil:
+	case written.Zone == nil && !zone.IsKnown():
 		return Interval{}, &problem{
 			what:   "no time zone in " + quote(cell),
 			remedy: "give the zone of the column, such as --timezone UTC",
 		}
 	}
 
-	at := written.Range(zone)
-	return Interval{at.Earliest, at.Latest}, nil
+	earliest, latest := zone.Bounds(written)
+	return Interval{earliest, latest}, nil
 }
 
 // parse parses the time of an event. It rejects future times. The server would replace them with
 // the import time, so rerunning the import could override events recorded since the first run.
-func (p *timeParser) parse(cell string, zone *time.Location) (Interval, *problem) {
+func (p *timeParser) parse(cell string, zone dates.ColumnZone) (Interval, *problem) {
 	at, found := parseAnyTime(cell, zone)
 	if at.Earliest.After(p.now) {
 		p.now = time.Now()

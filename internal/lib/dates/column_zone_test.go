@@ -18,7 +18,12 @@ var zonesByName = map[string]string{
 	"Date (UTC +5:30)":        "+05:30",
 	"Date (UTC−05:00)":        "-05:00",
 	"created_at_utc_minus_8":  "-08:00",
-	"created_at_gmt_2":        "",
+	"Date (UTC/GMT -5)":       "-05:00",
+	"Date (UTC offset -5)":    "-05:00",
+	"Date (-05:00 UTC)":       "-05:00",
+	"Date (UTC\u20115)":       "-05:00",
+	"opt-in-2 (UTC)":          "+00:00",
+	"Date (UTC+0)":            "+00:00",
 	"Date (GMT+5.5)":          "",
 	"Date (GMT+25)":           "",
 	"unsubscribed_at":         "",
@@ -30,11 +35,11 @@ var zonesByName = map[string]string{
 func TestZoneInName(t *testing.T) {
 	for name, want := range zonesByName {
 		got := ""
-		if zone := ZoneInName(name); zone != nil {
+		if zone := zoneInName(name); zone != nil {
 			got = time.Unix(0, 0).In(zone).Format("-07:00")
 		}
 		if got != want {
-			t.Errorf("ZoneInName(%q) = %q, want %q", name, got, want)
+			t.Errorf("zoneInName(%q) = %q, want %q", name, got, want)
 		}
 	}
 }
@@ -45,12 +50,12 @@ func FuzzZoneInName(f *testing.F) {
 		f.Add(name)
 	}
 	f.Fuzz(func(t *testing.T, name string) {
-		zone := ZoneInName(name)
+		zone := zoneInName(name)
 		if zone == nil {
 			return
 		}
 		if _, seconds := time.Unix(0, 0).In(zone).Zone(); max(seconds, -seconds) > 14*60*60 {
-			t.Errorf("ZoneInName(%q) is %d seconds from UTC, want at most 14 hours", name, seconds)
+			t.Errorf("zoneInName(%q) is %d seconds from UTC, want at most 14 hours", name, seconds)
 		}
 	})
 }

@@ -1,0 +1,79 @@
+package dates
+
+import (
+	"regexp"
+	"strings"
+	"time"
+)
+
+// ColumnZone is the time zone of a column's values that state none.
+//
+// The user gives one zone for a whole file, and a column's name may state another. Either can be
+// wrong: unsubscribed_at_utc is in UTC even in a file from Berlin, but "Date (UTC+01:00) Berlin"
+// is two hours ahead in summer. So neither zone overrides the other, and a value means both times.
+type ColumnZone struct {
+	given *time.Location // nil if unknown
+	named *time.Location // nil if the name states none
+}
+
+// NewColumnZone returns the zone of the column with that name. given is the user's zone, or nil.
+func NewColumnZone(name string, given *time.Location) ColumnZone {
+	return ColumnZone{given: given, named: zoneInName(name)}
+}
+
+// IsKnown reports whether the user gave a zone. A column's name isn't reliable enough alone.
+func (z ColumnZone) IsKnown() bool { return z.given != nil }
+
+// Bounds returns the earliest and the latest instant that a value may refer to.
+func (z ColumnZone) Bounds(t Time) (earliest, latest time.Time) {
+	at := t.Range(z.given)
+	if z.named == nil {
+		return at.Earliest, at.Latest
+	}
+
+	byName := t.Range(z.named)
+	if byName.Earliest.Before(at.Earliest) {
+		at.Earliest = byName.Earliest
+	}
+	if byName.Latest.After(at.Latest) {
+		at.Latest = byName.Latest
+	}
+	return at.Earliest, at.Latest
+}
+
+var (
+	// camelBoundary matches the letters on both sides of a word boundary in createdAtUtc.
+	camelBoundary = regexp.MustCompile(`([a-z])([A-Z])`)
+	// utcWord matches UTC or GMT in a lowercase name. UTC may also end a word, as in createdatutc.
+	// GMT may not, because of mgmt.
+	utcWord = regexp.MustCompile(`\butc|\bgmt|utc\b`)
+	// signedOffset captures a sign and its digits, but not the hyphen in opt-in-2.
+	signedOffset = regexp.MustCompile(`(?:\W|^|utc|gmt)([+-]) *(\d[\d:.]*)`)
+	// nameSymbols unifies the spellings of separators and signs.
+	nameSymbols = strings.NewReplacer("_", " ", "plus", "+", "minus", "-", "−", "-", "–", "-",
+		"‑", "-")
+)
+
+// zoneInName returns the time zone that a column's name states, as in unsubscribed_at_utc or
+// "Date (GMT+2)". It returns nil if the name states none, or if its offset is invalid.
+func zoneInName(name string) *time.Location {
+	words := nameSymbols.Replace(strings.ToLower(camelBoundary.ReplaceAllString(name, "$1 $2")))
+	if !utcWord.MatchString(words) {
+		return nil
+	}
+
+	offset := signedOffset.FindStringSubmatch(words)
+	if offset == nil {
+		return time.UTC
+	}
+
+	sign, digits := offset[1], offset[2]
+	if strings.IndexByte(digits, ':') == 1 {
+		digits = "0" + digits
+	}
+	seconds, isValid := parseOffset(sign + digits)
+	if !isValid {
+		return nil
+	}
+	return time.FixedZone("", seconds)
+}
