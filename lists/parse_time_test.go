@@ -189,6 +189,8 @@ func TestZoneInColumnName(t *testing.T) {
 		{"(UTC/GMT -5)", west, "10T15:00", "10T15:00"},
 		{"(UTC+01:00) Berlin", east, "10T08:00", "10T09:00"},
 		{"(GMT/local)", west, "10T10:00", "10T15:00"},
+		{"(GMT-3.5)", east, "09T20:00", "10T22:00"},
+		{"gmt_2", time.UTC, "09T20:00", "10T22:00"},
 		{"(GMT/local)", nil, "09T20:00", "10T22:00"},
 	} {
 		for kind, want := range map[string]string{"granted": tt.granted, "withdrawn": tt.withdrawn} {

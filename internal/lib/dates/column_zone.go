@@ -13,12 +13,16 @@ import (
 // is two hours ahead in summer. So neither zone overrides the other, and a value means both times.
 type ColumnZone struct {
 	given *time.Location // nil if unknown
-	named *time.Location // nil if the name states none
+	named *time.Location // nil if unclear; the same as given if the name states no zone
 }
 
 // NewColumnZone returns the zone of the column with that name. given is the user's zone, or nil.
 func NewColumnZone(name string, given *time.Location) ColumnZone {
-	return ColumnZone{given: given, named: zoneInName(name)}
+	named, isStated := zoneInName(name)
+	if !isStated {
+		named = given
+	}
+	return ColumnZone{given: given, named: named}
 }
 
 // IsKnown reports whether the user gave a zone. A column's name isn't reliable enough alone.
@@ -27,7 +31,7 @@ func (z ColumnZone) IsKnown() bool { return z.given != nil }
 // Bounds returns the earliest and the latest instant that a value may refer to.
 func (z ColumnZone) Bounds(t Time) (earliest, latest time.Time) {
 	at := t.Range(z.given)
-	if z.named == nil {
+	if z.named == z.given {
 		return at.Earliest, at.Latest
 	}
 
@@ -49,22 +53,27 @@ var (
 	utcWord = regexp.MustCompile(`\butc|\bgmt|utc\b`)
 	// signedOffset captures a sign and its digits, but not the hyphen in opt-in-2.
 	signedOffset = regexp.MustCompile(`(?:\W|^|utc|gmt)([+-]) *(\d[\d:.]*)`)
+	// unsignedOffset matches an offset whose direction is unknown, as in gmt_2.
+	unsignedOffset = regexp.MustCompile(`(?:utc|gmt)[ (]*0*[1-9]`)
 	// nameSymbols unifies the spellings of separators and signs.
 	nameSymbols = strings.NewReplacer("_", " ", "plus", "+", "minus", "-", "−", "-", "–", "-",
 		"‑", "-")
 )
 
 // zoneInName returns the time zone that a column's name states, as in unsubscribed_at_utc or
-// "Date (GMT+2)". It returns nil if the name states none, or if its offset is invalid.
-func zoneInName(name string) *time.Location {
+// "Date (GMT+2)". The zone is nil if the name states none, or if its offset is unclear.
+func zoneInName(name string) (zone *time.Location, isStated bool) {
 	words := nameSymbols.Replace(strings.ToLower(camelBoundary.ReplaceAllString(name, "$1 $2")))
 	if !utcWord.MatchString(words) {
-		return nil
+		return nil, false
+	}
+	if unsignedOffset.MatchString(words) {
+		return nil, true
 	}
 
 	offset := signedOffset.FindStringSubmatch(words)
 	if offset == nil {
-		return time.UTC
+		return time.UTC, true
 	}
 
 	sign, digits := offset[1], offset[2]
@@ -73,7 +82,7 @@ func zoneInName(name string) *time.Location {
 	}
 	seconds, isValid := parseOffset(sign + digits)
 	if !isValid {
-		return nil
+		return nil, true
 	}
-	return time.FixedZone("", seconds)
+	return time.FixedZone("", seconds), true
 }

@@ -35,7 +35,7 @@ var zonesByName = map[string]string{
 func TestZoneInName(t *testing.T) {
 	for name, want := range zonesByName {
 		got := ""
-		if zone := zoneInName(name); zone != nil {
+		if zone, _ := zoneInName(name); zone != nil {
 			got = time.Unix(0, 0).In(zone).Format("-07:00")
 		}
 		if got != want {
@@ -50,7 +50,7 @@ func FuzzZoneInName(f *testing.F) {
 		f.Add(name)
 	}
 	f.Fuzz(func(t *testing.T, name string) {
-		zone := zoneInName(name)
+		zone, _ := zoneInName(name)
 		if zone == nil {
 			return
 		}
