@@ -59,7 +59,7 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 		OwnMaxStalenessMs: n.options.MaxStaleness.Milliseconds(),
 	}
 	report.RequiresAuthentication = proto.Bool(n.options.RequiresAuthentication)
-	report.SharesRetractionFolds = true
+	report.SharesRetractionFolds = true // or a leader of 0.13.0 would throttle retractions
 	n.hold.FillReport(report)
 	n.notes.FillReport(report, n.servers())
 	report.Warnings = n.reportedWarnings()
@@ -69,9 +69,6 @@ func (n *Node) Report(context.Context) (*peerv1.ReportResponse, error) {
 	report.ClockUs = n.options.Now().UnixMicro()
 	return report, nil
 }
-
-// AllShareRetractionFolds tells package proposal what the members have reported.
-func (n components) AllShareRetractionFolds() bool { return n.rules.AllShareRetractionFolds() }
 
 // restoreState returns this replica's progress in the pending restore, if any.
 func (n *Node) restoreState() *peerv1.RestoreState {

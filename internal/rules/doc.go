@@ -66,7 +66,7 @@
 //   - [Fold] applies an event that is newer than the record, without reading the history.
 //   - [FoldLate] refolds the whole history, so it accepts out-of-order events.
 //   - [FoldTogether] refolds the history once for a batch of events.
-//   - [IncrementalFold] refolds only the part of the history that each event affects.
+//   - [RetractionFold] refolds only the steps that each retraction affects.
 //   - [FoldWithSummary] uses a summary instead of a history that is too long to read. If it reports
 //     that the summary is insufficient, the caller falls back to FoldLate.
 //

@@ -190,7 +190,7 @@ func (f *RetractionFold) Add(r Record, retraction event.Event) (Record, LateOutc
 	return next, LateOutcome{Effect: effect, Keep: true, ReplayOf: -1}
 }
 
-// Refolded returns the cost of the calls of Add, in the unit of IncrementalFold.Refolded.
+// Refolded returns the number of steps that the calls of Add have refolded.
 func (f *RetractionFold) Refolded() int { return f.refolded }
 
 // indexOfOriginal is like FoldContext.IndexOfOriginal, but looks a dated retraction up by its id.

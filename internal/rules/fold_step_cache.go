@@ -8,6 +8,9 @@ import (
 	"github.com/consentd/consentd/internal/rules/event"
 )
 
+// maxCachedWords limits the size of the records that a stepCache keeps, and thereby its memory use.
+const maxCachedWords = 256
+
 // stepCache holds the results of each step of a history's timeline. After a retraction, it refolds
 // the retracted steps, and then only those steps whose input has changed. A record keeps mostly the
 // latest events, so a change rarely reaches further than a few steps.
@@ -205,7 +208,7 @@ const noReplacedOptOut = event.MaxTime + 1
 // isExact reports whether the steps so far depend only on their cached inputs.
 func (c *stepCache) isExact() bool {
 	switch f := &c.state; {
-	case len(f.record) > maxIncrementalWords:
+	case len(f.record) > maxCachedWords:
 		// The records would take too much memory.
 		return false
 	case f.recorded != nil, len(f.invalid) > 0:

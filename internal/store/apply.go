@@ -76,9 +76,6 @@ func (s *Store) apply(index uint64, entry *decodedEntry) ([]Result, error) {
 	txn := s.beginTxn(st, index, times, entry.clocked, len(entry.commands))
 	defer func() { _ = txn.batch.Close() }() // Close has no error to report after a commit
 	txn.loop = s.loopFor(entry.commands)
-	if s.options.minSummarized != unlimited {
-		txn.recent = recentView{recentHistories: st.histories.recent, index: index, mayFill: true}
-	}
 
 	applier := entryApplier{txn: txn, restorer: restorer{store: s, txn: txn}}
 	results := applier.runCommands(entry.commands)

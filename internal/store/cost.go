@@ -3,14 +3,12 @@ package store
 import (
 	"cmp"
 	"errors"
-	"math"
 	"slices"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/consentd/consentd/internal/store/internal/lengthbound"
 )
 
 // Replicas apply one entry at a time, so a command that reads a long history delays all other
@@ -47,8 +45,8 @@ const (
 	maxHistoryCost = 350_000
 	// maxCost is the budget of one command.
 	maxCost = maxHistoryCost + 40*costChanged
-	// maxRefolded is a command's separate budget for incremental folds, in events. The first fold
-	// of a long history may use up maxCost.
+	// maxRefolded is a command's separate budget for the steps that its retractions refold. The
+	// first fold of a long history may use up maxCost.
 	maxRefolded = 200_000
 )
 
@@ -58,8 +56,6 @@ type costBudget struct {
 	spent     int
 	refolded  int
 	isLimited bool
-
-	foldsEachRetraction bool // set only in dry runs: see Cost.FoldsEachRetraction
 }
 
 func (b *costBudget) add(cost int) { b.spent += cost }
@@ -82,10 +78,6 @@ type Cost struct {
 	// ids with many events in the write count. Its cost jumps if other commands first extend that
 	// history to MaxUntestedEvents, where batches end: see isBackfill.
 	Reach int
-
-	// FoldsEachRetraction makes Store.FitToBudget charge a full fold per retraction, which is the
-	// cost on a replica of 0.12.0. The caller sets it.
-	FoldsEachRetraction bool
 
 	// keepsDate holds the positions of backdated events that WithArrivalTimes leaves unchanged,
 	// because their id's own history is short. The id may still be in Long because of its links or
@@ -187,8 +179,7 @@ func (s *Store) countReads(write *WriteCommand, reads map[Key]int, long map[Key]
 }
 
 // lengthWithLinks returns a subject's own event count, and the total including currently and
-// formerly linked ids. The times argument is the command's number of history reads. Short histories
-// may be overestimated: see package lengthbound.
+// formerly linked ids. The times argument is the command's number of history reads.
 func (s *Store) lengthWithLinks(st *state, key Key, times int) (own, withLinks int) {
 	// An id without a record has no events to count.
 	var buf Buffer
@@ -199,35 +190,24 @@ func (s *Store) lengthWithLinks(st *state, key Key, times int) (own, withLinks i
 
 	var links storedLinks
 	if record.HasLinks() {
-		links, _ = st.latestEvents().storedLinks(key) // may be missing after a concurrent unlink
-	}
-
-	// Use upper bounds on the lengths to avoid scanning the histories, but only if the command
-	// would be cheap even with lengthbound.Max events per id. That way an overestimate never
-	// triggers a dry run.
-	lengthOf := st.lengthOf
-	if !readsNeedDryRun(lengthbound.Max*(1+len(links.others)), times) {
-		lengthOf = st.boundOrLength
+		links, _ = readLinks(st.ledger.db, key) // may be missing after a concurrent unlink
 	}
 
 	// A cached length may miss an entry applied during the count, so recount for a batch.
-	own = lengthOf(key)
+	own = st.lengthOf(key)
 	if times > maxUnbatchedEvents && own >= countedFrom && own < MaxUntestedEvents {
 		own = st.latestEvents().countEvents(key, MaxUntestedEvents)
 	}
 
 	withLinks = own
 	for _, other := range links.others {
-		withLinks += lengthOf(other.Key)
+		withLinks += st.lengthOf(other.Key)
 	}
 	return own, withLinks
 }
 
-// latestEvents returns a reader of the live ledger and cache, without snapshot isolation.
-func (st *state) latestEvents() *eventReader {
-	recent := recentView{recentHistories: st.histories.recent, index: math.MaxUint64}
-	return &eventReader{reader: st.ledger.db, recent: recent}
-}
+// latestEvents returns a reader of the live ledger, without snapshot isolation.
+func (st *state) latestEvents() *eventReader { return &eventReader{reader: st.ledger.db} }
 
 // IsDivisible reports whether the sender splits the command in half and retries after
 // consent.ErrLongHistory.
@@ -316,7 +296,6 @@ func (s *Store) dryRun(command Command, cost Cost, now consent.Time) error {
 		return err
 	}
 	defer txn.endPreview()
-	txn.budget.foldsEachRetraction = cost.FoldsEachRetraction
 
 	// Only undo and write commands read histories.
 	if command.Import != nil {
@@ -331,29 +310,6 @@ func (s *Store) dryRun(command Command, cost Cost, now consent.Time) error {
 		_ = txn.charge(costChanged * len(subject.changes)) // the error is stored in txn.err
 	}
 	return txn.err
-}
-
-// PaceRetractions takes about as long as a replica of 0.12.0 takes to apply a write's retractions.
-// It dry-runs them with a full fold for each, but without a limit, so it rejects no write for its
-// cost. It is for writes that don't need FitToBudget.
-func (s *Store) PaceRetractions(command Command, now consent.Time) error {
-	isRetraction := func(keyed KeyedEvent) bool { return keyed.Event.Kind == event.Retracted }
-	if !slices.ContainsFunc(command.Write.Events, isRetraction) {
-		return nil
-	}
-
-	txn, err := s.beginDryRun(now, command.Rules)
-	if err != nil {
-		return err
-	}
-	defer txn.endPreview()
-	txn.budget = costBudget{foldsEachRetraction: true}
-
-	write := *command.Write
-	write.Events = slices.Clone(write.Events)
-	txn.collectRetractions(&write)
-	_, _ = writeEvents(txn, &write) // the state machine will return the same error
-	return nil
 }
 
 // writeLongHistories dry-runs the potentially expensive events of a write: those that may read long
@@ -391,14 +347,6 @@ func (st *state) lengthOf(key Key) int {
 		st.histories.setLength(key, historyLength{events: length})
 	}
 	return length
-}
-
-// boundOrLength returns an upper bound on a short history's length, or falls back to lengthOf.
-func (st *state) boundOrLength(key Key) int {
-	if bound, ok := st.histories.bound(key); ok {
-		return bound
-	}
-	return st.lengthOf(key)
 }
 
 // foldCost returns the cost of folding a history.

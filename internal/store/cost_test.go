@@ -14,7 +14,6 @@ import (
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/version"
-	"github.com/consentd/consentd/internal/store/internal/lengthbound"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
@@ -287,59 +286,6 @@ func TestFitManyEvents(t *testing.T) {
 	if err != nil || load.Events != removalReads*1001 || len(load.Long) > 0 {
 		t.Errorf("EstimateCost(undo) = %+v, %v, want %d events and no long histories",
 			load, err, removalReads*1001)
-	}
-}
-
-// TestEstimateScansNoShortHistory checks that EstimateCost uses the known upper bound on a short
-// history's length instead of scanning the ledger.
-func TestEstimateScansNoShortHistory(t *testing.T) {
-	t.Parallel()
-	l := newLongID(t, Options{}, "consents", 2, 0)
-	st := l.store.state.Load()
-	estimate := func() int {
-		cost, err := l.store.EstimateCost(new(longCommands["consent"](l)))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return cost.Events
-	}
-
-	if got := estimate(); got != 3 {
-		t.Errorf("EstimateCost() before BuildSummaries() = %d events, want 3", got)
-	}
-	if err := l.store.BuildSummaries(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-
-	// Delete the events directly from the ledger, so that a scan would return a different count.
-	history := subjectPrefix(nil, nthKey(1))
-	if err := st.ledger.db.DeleteRange(history, prefixEnd(history), nil); err != nil {
-		t.Fatal(err)
-	}
-	st.histories.recent.cache.Delete(nthKey(1))
-	if got := estimate(); got != 3 {
-		t.Errorf("EstimateCost() after BuildSummaries() = %d events, want 3", got)
-	}
-}
-
-// TestEstimateFollowsGrowth checks EstimateCost while a history grows past lengthbound.Max, both
-// for events that read the history and for events that don't.
-func TestEstimateFollowsGrowth(t *testing.T) {
-	t.Parallel()
-	for _, kind := range []string{"consents", "withdrawals in turns"} {
-		l := newLongID(t, Options{}, kind, 0, 0)
-		if err := l.store.BuildSummaries(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-
-		for want := 2; want < 2*lengthbound.Max; want++ {
-			l.apply(l.command(nthKey(1), historyKinds[kind](want, 0)))
-
-			cost, err := l.store.EstimateCost(new(longCommands["consent"](l)))
-			if err != nil || cost.Events != want {
-				t.Errorf("%s: EstimateCost() = %d events, %v, want %d", kind, cost.Events, err, want)
-			}
-		}
 	}
 }
 

@@ -3,7 +3,6 @@ package store
 import (
 	"bytes"
 	"cmp"
-	"errors"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -15,7 +14,6 @@ import (
 // sticky, so a caller may read several times and check once. Only the reader field is required.
 type eventReader struct {
 	reader pebble.Reader
-	recent recentView
 	budget costBudget
 	err    error
 
@@ -49,11 +47,6 @@ func (r *eventReader) exhaustBudget() error { return r.charge(maxCost + 1) }
 func (r *eventReader) eachEvent(
 	first []byte, isWanted func(event.Kind) bool, visit func(storedEvent) error,
 ) {
-	if h := r.decodedHistory(decodeKey(first[1:])); h != nil {
-		r.fail(r.eachDecoded(eventsFrom(h.events, first), isWanted, visit))
-		return
-	}
-
 	r.fail(scanEvents(r.reader, first, func(key, value []byte) error {
 		// An unreadable value isn't skipped, so that decoding it reports the error.
 		if fields, header, _ := readEventHeader(value); fields.Err == nil {
@@ -81,64 +74,9 @@ func (r *eventReader) eachEventFrom(
 	r.eachEvent(eventKey(first, key, eventPosition{at: from}), isWanted, visit)
 }
 
-// eachDecoded is like eachEvent, but for events cached in memory. It uses up as much of the read
-// budget as a ledger read, so that replicas without the cached events get the same result.
-func (r *eventReader) eachDecoded(
-	events []storedEvent, isWanted func(event.Kind) bool, visit func(storedEvent) error,
-) error {
-	cost := 0
-	var err error
-	for i := 0; i < len(events) && err == nil; i++ {
-		cost += costScanned
-		if isWanted == nil || isWanted(events[i].event.Kind) {
-			cost += costLoaded
-			err = visit(events[i])
-		}
-	}
-
-	if errors.Is(err, errStop) {
-		err = nil
-	}
-	return cmp.Or(r.charge(cost), err)
-}
-
-// eventsFrom returns the events at or after the given ledger key.
-func eventsFrom(events []storedEvent, first []byte) []storedEvent {
-	if len(first) == subjectPrefixBytes {
-		return events
-	}
-
-	// An event key with extra bytes appended means "just after this event", so skip the event
-	// itself.
-	from, isFound := slices.BinarySearchFunc(events, positionOf(first), storedEvent.compare)
-	if isFound && len(first) > eventKeyBytes {
-		from++
-	}
-	return events[from:]
-}
-
 // eventsWith returns a subject's events that have one of the given evidence references. The read
 // doesn't count against the budget, so a long history never blocks a linked id's consent.
 func (r *eventReader) eventsWith(key Key, references []string) (events []storedEvent) {
-	add := func(candidates ...storedEvent) {
-		for i := range candidates {
-			if hasReference(candidates[i].event, references) {
-				events = append(events, candidates[i])
-			}
-		}
-	}
-
-	if h := r.decodedHistory(key); h != nil {
-		add(h.events...)
-		return events
-	}
-	if index := r.referencesOf(key); index != nil {
-		for _, at := range index.timesOf(references) {
-			add(r.eventsAt(key, nil, at)...)
-		}
-		return events
-	}
-
 	// References are encoded verbatim, so a substring search avoids decoding most events.
 	texts := make([][]byte, len(references))
 	for i, reference := range references {
@@ -150,8 +88,8 @@ func (r *eventReader) eventsWith(key Key, references []string) (events []storedE
 			return nil
 		}
 		stored, err := decodeEventValue(position, value)
-		if err == nil && stored.retainedUntil == 0 {
-			add(stored)
+		if err == nil && stored.retainedUntil == 0 && hasReference(stored.event, references) {
+			events = append(events, stored)
 		}
 		return err
 	}))
@@ -160,12 +98,6 @@ func (r *eventReader) eventsWith(key Key, references []string) (events []storedE
 
 // eventsOfKind returns a subject's events whose kind satisfies isWanted.
 func (r *eventReader) eventsOfKind(key Key, isWanted func(event.Kind) bool) []storedEvent {
-	if h := r.decodedHistory(key); h != nil {
-		events := ofKinds(h.events, isWanted)
-		r.fail(r.charge(costScanned*len(h.events) + costLoaded*len(events)))
-		return events
-	}
-
 	var events []storedEvent
 	r.eachEvent(subjectPrefix(nil, key), isWanted, func(stored storedEvent) error {
 		events = append(events, stored)
@@ -248,10 +180,6 @@ func (r *eventReader) timesAround(key Key, at consent.Time) (times []consent.Tim
 
 // countEvents counts a subject's events, up to a limit.
 func (r *eventReader) countEvents(key Key, limit int) (count int) {
-	if h := r.recent.cachedDecoded(key); h != nil {
-		return min(len(h.events), limit)
-	}
-
 	r.fail(scanEvents(r.reader, subjectPrefix(nil, key), func(_, _ []byte) error {
 		count++
 		if count == limit {

@@ -147,13 +147,9 @@ func (txn *entryTxn) hasHashes(subject Key, s *pendingSubject) bool {
 		return s.hashesFound
 	}
 
-	if h := txn.recent.cachedDecoded(subject); h != nil {
-		s.hashesFound = h.hasHashes
-	} else {
-		var err error
-		s.hashesFound, err = hasHashesIn(txn.reader, subject)
-		txn.fail(err)
-	}
+	var err error
+	s.hashesFound, err = hasHashesIn(txn.reader, subject)
+	txn.fail(err)
 	s.hashesRead = true
 	return s.hashesFound
 }

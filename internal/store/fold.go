@@ -15,7 +15,6 @@ type eventWriter struct {
 	write  pendingWrite
 	tenant policy.Tenant // all names in the write are interned
 
-	incremental incrementalFolds
 	retractions map[Key]*retractionRun
 }
 
@@ -36,10 +35,9 @@ func (f *eventFold) event() *event.Event { return &f.write.Events[f.position].Ev
 
 // foldOutcome is the result of folding one event into a record.
 type foldOutcome struct {
-	effect        event.Effect
-	keep          bool // store the event; false if it was dropped as a replay or as erased
-	fromSummary   bool // folded from the history's cached summary, without a full refold
-	isIncremental bool // folded by incrementalFolds or as part of a retractionRun
+	effect      event.Effect
+	keep        bool // store the event; false if it was dropped as a replay or as erased
+	fromSummary bool // folded from the history's cached summary, without a full refold
 }
 
 // fold sets an event's timestamp and folds it into its subject's record. If the history can't be
@@ -50,7 +48,7 @@ func (w *eventWriter) fold(f *eventFold) event.Effect {
 	s := txn.subject(key)
 
 	run := w.retractions[key]
-	if run != nil && (txn.budget.foldsEachRetraction || !run.continuesWith(ev, s)) {
+	if run != nil && !run.continuesWith(ev, s) {
 		delete(w.retractions, key)
 	}
 	w.prepareEvent(f, s)
@@ -90,7 +88,7 @@ func (w *eventWriter) fold(f *eventFold) event.Effect {
 		w.dropEvent(f, s, foldCtx, outcome)
 	}
 
-	if !outcome.isIncremental && w.shouldSummarize(key, s, ev, hadSummary) {
+	if ev.Kind != event.Retracted && w.shouldSummarize(key, s, ev, hadSummary) {
 		summarizer{txn: txn, key: key, subject: s}.summarizeLoaded(txn.foldContext(key, s, tenant))
 	}
 	return outcome.effect
@@ -142,15 +140,11 @@ func (w *eventWriter) prepareEvent(f *eventFold, s *pendingSubject) {
 }
 
 // foldIntoRecord applies the event to the subject's record, using the record alone, the cached
-// summary of a long history, an incremental fold, or the whole history. All must give the same
-// result, because replicas may have different summaries cached.
+// summary of a long history, or the whole history. All must give the same result, because replicas
+// may have different summaries cached.
 func (w *eventWriter) foldIntoRecord(
 	f *eventFold, s *pendingSubject, foldCtx rules.FoldContext, needsRefold bool,
 ) (foldOutcome, error) {
-	if outcome := w.incremental.add(w.txn, f, s); outcome.isIncremental {
-		return outcome, w.txn.err
-	}
-
 	ev := f.event()
 	if ev.Kind == event.Retracted {
 		return w.foldRetraction(f, s, foldCtx)
@@ -205,14 +199,6 @@ func (w *eventWriter) foldFromHistory(
 	isNewEvent := !f.write.Import && (f.sentAt == 0 || txn.isOutdated())
 	if isNewEvent && ev.IsDenial() {
 		makeDistinctFromRetracted(ev, history)
-	}
-
-	// The write's later events may need this history too.
-	if f.position < len(f.write.Events)-1 {
-		w.incremental.begin(txn, f.key, history, foldCtx)
-		if outcome := w.incremental.add(txn, f, s); outcome.isIncremental {
-			return outcome, txn.err
-		}
 	}
 
 	var outcome foldOutcome
@@ -302,7 +288,7 @@ func (w *eventWriter) dropEvent(
 
 	// Record on the stored duplicate that this write sent it too, so that it survives an undo of
 	// the import that first stored it. The folds without a full refold have already done so.
-	if outcome.fromSummary || outcome.isIncremental {
+	if outcome.fromSummary || ev.Kind == event.Retracted {
 		return
 	}
 	if original := foldCtx.IndexOfOriginal(txn.plainEvents(s.history), *ev); original >= 0 {

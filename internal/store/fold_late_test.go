@@ -135,3 +135,17 @@ func TestLateEventsAroundSkippedRuns(t *testing.T) {
 		t.Errorf("StateHash() = %x, want %x", got, want)
 	}
 }
+
+// kioskLog returns a sequence of events for one id, oldest first. Every tenth event is a
+// withdrawal, and the rest are consents.
+func kioskLog(from, to int) (events []event.Event) {
+	for i := from; i < to; i++ {
+		at := firstStamp - 1000*hour + consent.Time(i)*second
+		if i%10 == 5 {
+			events = append(events, eventAt(event.Withdrawn, at, "newsletter/email"))
+		} else {
+			events = append(events, form(i, at))
+		}
+	}
+	return events
+}

@@ -45,7 +45,13 @@ func (w *eventWriter) foldRetraction(
 	if !isFirst { // loadToFold has charged the first fold
 		txn.budget.refolded += run.fold.Refolded() - refoldedBefore
 	}
-	return s.setIncremental(record, outcome, f, txn.now), txn.checkBudget()
+
+	s.record = record
+	s.summary = nil // the summary is now stale
+	if !outcome.Keep {
+		s.addRecordings(&s.history[outcome.ReplayOf], f.write.recordings(f.position, txn.now)...)
+	}
+	return foldOutcome{effect: outcome.Effect, keep: outcome.Keep}, txn.checkBudget()
 }
 
 // memoized returns a storedTime that reads each key from the ledger only once. A run refolds some

@@ -1,15 +1,12 @@
 package store
 
 import (
-	"errors"
 	"maps"
 	"runtime"
 	"slices"
 	"testing"
 
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/consentd/consentd/internal/rules/version"
 )
 
 // TestRetractionsShareOneFold retracts 300 events in one write. The budget of a dry run
@@ -40,30 +37,6 @@ func TestRetractionsShareOneFold(t *testing.T) {
 			if effects := l.apply(c)[0].Effects; slices.Contains(effects, event.Unchanged) {
 				t.Errorf("retractions of %s: effects = %v, want none Unchanged", kind, effects)
 			}
-		}
-	}
-}
-
-// TestDryRunFoldsEachRetraction admits only as many retractions as a replica of 0.12.0 applies
-// within the budget.
-func TestDryRunFoldsEachRetraction(t *testing.T) {
-	t.Parallel()
-	l := newLongID(t, Options{}, "consents", 0, 0)
-	events := kioskLog(0, 1000)
-	l.write(nthKey(1), events...)
-	for i := range events {
-		events[i] = retractionOf(0, events[i])
-	}
-
-	cost := Cost{Long: map[Key]bool{nthKey(1): true}, FoldsEachRetraction: true}
-	for n, want := range map[int]error{5: nil, 100: consent.ErrLongHistory} {
-		c := l.command(nthKey(1), events[:n]...)
-		c.Rules = version.NewestRules
-		if _, err := l.store.FitToBudget(c, cost, l.stamp+second); !errors.Is(err, want) {
-			t.Errorf("FitToBudget(%d retractions) = %v, want %v", n, err, want)
-		}
-		if err := l.store.PaceRetractions(c, l.stamp+second); err != nil {
-			t.Errorf("PaceRetractions(%d retractions) = %v, want nil", n, err)
 		}
 	}
 }

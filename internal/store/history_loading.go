@@ -106,9 +106,6 @@ func (txn *entryTxn) loadHistories(limit int, subjects ...Key) {
 		txn.store.lastHistoryRead.Store(&subjects[0])
 	}
 
-	subjects = slices.DeleteFunc(slices.Clone(subjects), func(key Key) bool {
-		return txn.loadCached(key, limit)
-	})
 	txn.fail(scanSubjects(txn.reader, subjects, func(i int, key, value []byte) error {
 		subject := txn.subjects[subjects[i]]
 		lengthBefore := len(subject.history)
@@ -139,22 +136,6 @@ func (txn *entryTxn) loadHistories(limit int, subjects ...Key) {
 		subject.history = withChanges(subject.history, subject.changes)
 		subject.loaded = true
 	}
-}
-
-// loadCached loads a short history from the cache, and reports whether it succeeded. Longer
-// histories must be loaded from the ledger, so that runs of identical events are collapsed.
-func (txn *entryTxn) loadCached(key Key, limit int) bool {
-	subject := txn.subjects[key]
-	h := txn.recent.cachedDecoded(key)
-	if h == nil || len(h.events) >= min(limit, txn.minSummarized) || subject.run.until != 0 {
-		return false
-	}
-
-	subject.history = withChanges(slices.Clone(h.events), subject.changes)
-	subject.run.read = len(h.events)
-	subject.loaded = true
-	_ = txn.charge((costScanned + costLoaded) * len(h.events)) // the error is stored in txn.err
-	return true
 }
 
 // loadShort prefetches the short histories needed to fold a write's events.

@@ -161,7 +161,7 @@ func TestReplayWithVeryLongLinkedHistory(t *testing.T) {
 	r.linkIDs()
 	r.lengthen(r.customer)
 
-	for i := range readsBeforeDecoding + 3 {
+	for i := range 3 {
 		reference := fmt.Sprint("forms/", i)
 		r.say(r.customer, event.Granted, "stock", reference)
 		r.say(r.customer, event.Withdrawn, "stock", "")
@@ -174,9 +174,6 @@ func TestReplayWithVeryLongLinkedHistory(t *testing.T) {
 	r.say(r.address, event.Granted, "stock", "new")
 	if !r.allows(r.address, "stock") {
 		t.Error("allows(stock) after a new consent = false, want true")
-	}
-	if h, _ := r.store.state.Load().histories.recent.cache.Get(r.customer); h.state != indexed {
-		t.Errorf("cached history state = %d, want indexed", h.state)
 	}
 }
 

@@ -172,14 +172,6 @@ func findLinks(from pebble.Reader, subject Key) (_ storedLinks, found bool, _ er
 	return links, true, err
 }
 
-// storedLinks is like readLinks, but uses the cache. The result must not be modified.
-func (r *eventReader) storedLinks(subject Key) (storedLinks, error) {
-	if h := r.recent.cachedDecoded(subject); h != nil && h.links.own != nil {
-		return h.links, nil
-	}
-	return readLinks(r.reader, subject)
-}
-
 // OwnRecord returns two records of a subject from one snapshot: own excludes the blocking events of
 // linked ids, and served, which checks use, includes them. They are equal for a subject without
 // links, and nil if there is no record. OwnRecord reads from disk. It returns the same errors as

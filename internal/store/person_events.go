@@ -63,10 +63,6 @@ func (s *Store) PersonEvents(
 // shownEvents returns a subject's events, including retained evidence that hasn't expired by dueBy.
 // The result must not be modified.
 func (r *eventReader) shownEvents(key Key, dueBy consent.Time) (events []storedEvent) {
-	if h := r.recent.cachedDecoded(key); h != nil {
-		return h.events
-	}
-
 	r.fail(scanEvents(r.reader, subjectPrefix(nil, key), func(position, value []byte) error {
 		stored, err := decodeEventValue(position, value)
 		if err == nil && stored.isShown(true, dueBy) {

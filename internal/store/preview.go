@@ -147,7 +147,6 @@ func (s *Store) beginPreviewLocked(now consent.Time) (*entryTxn, *backend.Head, 
 
 	txn.isPreview = true
 	txn.reader = st.ledger.db.NewSnapshot()
-	txn.recent = recentView{recentHistories: st.histories.recent, index: txn.index}
 	txn.rules = version.NewestRules
 	return txn, st.head.Load(), nil
 }

@@ -219,18 +219,6 @@ func (c *replicaSet) step(rulesVersion version.Rules) {
 	c.compareEntry(c.restarted, want)
 	for _, p := range c.people {
 		c.compareWithHistories(p)
-		c.checkBounds(p)
-	}
-}
-
-// checkBounds fails if a history is longer than its bound, which would hide the cost of a write.
-func (c *replicaSet) checkBounds(p *syncedPerson) {
-	st := c.studying.state.Load()
-	for _, id := range p.ids {
-		length := (&eventReader{reader: st.ledger.db}).countEvents(id, unlimited)
-		if bound, ok := st.histories.bound(id); ok && bound < length {
-			c.fail(p, "bound() = %d, want at least %d", bound, length)
-		}
 	}
 }
 

@@ -207,7 +207,6 @@ func (c *historyCache) drop(subjects []Key) {
 		c.forget(key)
 		delete(c.shared, key)
 		delete(c.lengths, key)
-		c.recent.cache.Delete(key)
 		if c.building != nil && c.building.key == key {
 			c.building = nil
 		}

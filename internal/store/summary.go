@@ -10,7 +10,6 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/consentd/consentd/internal/store/internal/lengthbound"
 )
 
 // A record lacks the evidence of earlier events, so folding a new event may need the subject's
@@ -39,10 +38,7 @@ type historyCache struct {
 	lengths map[Key]historyLength                 // only lengths of at least countedFrom
 	sampled []Key                                 // subjects queued for an event count
 
-	bounds    *lengthbound.Table // nil until the scan of the ledger begins
-	isScanned bool               // the scan has ended, so lengths and bounds cover all histories
-
-	recent recentHistories // has its own lock
+	isScanned bool // the scan of the ledger has ended, so lengths covers all long histories
 
 	building *summaryBuilder // the background builder; guarded by Store.applying
 }
@@ -266,7 +262,6 @@ func (c *historyCache) publish(index uint64, subjects map[Key]*pendingSubject) {
 			return !s.keepsShared(until)
 		})
 		c.updateLength(index, key, s)
-		c.updateBound(key, s)
 		c.forget(key)
 		if !s.hasSummary() {
 			continue
@@ -343,53 +338,11 @@ func (c *historyCache) updateLength(index uint64, key Key, s *pendingSubject) {
 	}
 }
 
-// updateBound raises the upper bound on a history's length by the entry's changes. Every change
-// counts as a new event, which can only overestimate.
-func (c *historyCache) updateBound(key Key, s *pendingSubject) {
-	switch {
-	case c.bounds == nil:
-		// Nothing to do: the initial ledger scan hasn't started, and will count these events.
-	case len(s.before) == 0:
-		// An id without a record had no events.
-		c.bounds.NoteLength(key, len(s.changes))
-	case s.loaded:
-		c.bounds.NoteLength(key, s.run.read+len(s.changes))
-	default:
-		c.bounds.NoteGrowth(key, len(s.changes))
-	}
-}
-
-// beginScan starts tracking history length bounds for new entries. The caller's ledger scan
-// accounts for all earlier events.
-func (c *historyCache) beginScan() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.bounds = new(lengthbound.Table)
-}
-
-// noteScanned records the number of events that the ledger scan found for a subject.
-func (c *historyCache) noteScanned(key Key, events int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.bounds.NoteLength(key, events)
-}
-
-// endScan makes the bounds usable, after the scan has reported every history.
+// endScan notes that the scan has reported every history.
 func (c *historyCache) endScan() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.isScanned = true
-}
-
-// bound returns an upper bound on the length of a short history. ok is false if there is none.
-func (c *historyCache) bound(key Key) (events int, ok bool) {
-	c.mu.RLock()
-	defer c.mu.RUnlock()
-
-	if !c.isScanned {
-		return 0, false
-	}
-	return c.bounds.Bound(key)
 }
 
 // takeSampled returns and clears the subjects that are queued to have their events counted.

@@ -225,16 +225,13 @@ func (s *Store) BuildSummaries(ctx context.Context) error {
 }
 
 // scanHistories counts each subject's events in the ledger. This finds the histories that need a
-// summary, and initializes the cached bounds on history lengths.
+// summary.
 func (s *Store) scanHistories(ctx context.Context, st *state) error {
-	st.histories.beginScan()
-
 	loop := s.options.Pacer.Loop()
 	var subject Key
 	var length, scanned int
 	err := scanPrefix(st.ledger.db, []byte{prefixEvent}, func(key, _ []byte) error {
 		if next := decodeKey(key[1:]); next != subject {
-			st.histories.noteScanned(subject, length)
 			subject = next
 			length = 0
 		}
@@ -256,7 +253,6 @@ func (s *Store) scanHistories(ctx context.Context, st *state) error {
 		return err
 	}
 
-	st.histories.noteScanned(subject, length)
 	st.histories.endScan()
 	return nil
 }

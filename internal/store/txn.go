@@ -172,7 +172,7 @@ func (txn *entryTxn) subject(key Key) *pendingSubject {
 	// A linked id's in-memory record includes the other ids' blocking events. New events must be
 	// applied to the record of this id alone, so load that from the ledger.
 	if record.HasLinks() {
-		stored, err := txn.storedLinks(key)
+		stored, err := readLinks(txn.reader, key)
 		txn.fail(err)
 		s.record = stored.own
 		s.links = &linkState{stored: stored, others: stored.others, served: s.before}

@@ -153,7 +153,6 @@ func (txn *entryTxn) writeLinks(key Key, s *pendingSubject) {
 func (txn *entryTxn) publish() {
 	st := txn.state
 	st.histories.publish(txn.index, txn.subjects)
-	st.histories.recent.publish(txn.index, txn.subjects)
 	txn.publishRecords()
 	txn.retention.publishRecords(st, txn.index)
 

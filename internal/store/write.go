@@ -90,7 +90,6 @@ func (w pendingWrite) apply(txn *entryTxn) (_ []event.Effect, err error) {
 		txn:         txn,
 		write:       w,
 		tenant:      tenant,
-		incremental: incrementalFolds{},
 		retractions: map[Key]*retractionRun{},
 	}
 	effects := writer.foldEvents(links.exists)

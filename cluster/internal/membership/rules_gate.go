@@ -88,13 +88,3 @@ func (g *RulesGate) NewestKnown() version.Rules {
 	}
 	return rules
 }
-
-// AllShareRetractionFolds reports whether every member is known to apply an id's retractions in
-// one write without a full fold for each. The rules version doesn't tell, because the results are
-// the same.
-func (g *RulesGate) AllShareRetractionFolds() bool {
-	return !slices.ContainsFunc(g.members.Servers(), func(member raft.Server) bool {
-		id := string(member.ID)
-		return id != g.self && !g.notes.LastReport(id).GetSharesRetractionFolds()
-	})
-}

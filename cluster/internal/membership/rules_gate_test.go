@@ -96,24 +96,3 @@ func TestRulesGate(t *testing.T) {
 		})
 	}
 }
-
-func TestAllShareRetractionFolds(t *testing.T) {
-	g := newTestRulesGate(t, raft.Server{ID: "n1"}, raft.Server{ID: "n2"},
-		raft.Server{ID: "n3", Suffrage: raft.Nonvoter})
-
-	for _, step := range []struct {
-		name, id     string
-		shares, want bool
-	}{
-		{"the learner hasn't reported", "n2", true, false},
-		{"the learner is old", "n3", false, false},
-		{"all are new", "n3", true, true},
-		{"a voter was downgraded", "n2", false, false},
-	} {
-		report := &peerv1.ReportResponse{SharesRetractionFolds: step.shares}
-		g.notes.Record(raftconf.Peer{ID: step.id}, report)
-		if got := g.AllShareRetractionFolds(); got != step.want {
-			t.Errorf("%s: AllShareRetractionFolds() = %t, want %t", step.name, got, step.want)
-		}
-	}
-}

@@ -156,36 +156,13 @@ func (p *Pipeline) tryAdmit(
 		// without reading the history.
 		write = write.WithArrivalTimes(cost)
 	case cost.ReadsLong:
-		// Every member applies the entry, so it must fit the budget on the slowest one.
-		cost.FoldsEachRetraction = !p.replica.AllShareRetractionFolds()
 		write, err = p.store.FitToBudget(command, cost, consent.TimeOf(p.clockMonitor.Time()))
 		if err != nil {
 			return admissionAttempt{}, err
 		}
 	}
 
-	command.Write = write
-	if err := p.paceForOlderMembers(command); err != nil {
-		return admissionAttempt{}, err
-	}
 	return admissionAttempt{isAdmitted: true, permit: held, write: write}, nil
-}
-
-// paceForOlderMembers keeps the leader from admitting retractions faster than a member of 0.12.0
-// applies them. Even if each write fits the budget, a series of them would make that member stale.
-func (p *Pipeline) paceForOlderMembers(command store.Command) error {
-	if command.Write == nil || p.replica.AllShareRetractionFolds() {
-		return nil
-	}
-
-	// A full fold takes about twice as long in 0.12.0.
-	for range 2 {
-		err := p.store.PaceRetractions(command, consent.TimeOf(p.clockMonitor.Time()))
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // ordinaryWeight returns the weight that a command must acquire from the ordinary semaphore.

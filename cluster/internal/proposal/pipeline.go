@@ -65,8 +65,6 @@ type Pipeline struct {
 type Replica interface {
 	// NewestKnownRules returns the newest rules version that every member supports.
 	NewestKnownRules() version.Rules
-	// AllShareRetractionFolds reports whether no member may need a full fold per retraction.
-	AllShareRetractionFolds() bool
 	// AllowAfterReport returns nil if every member supports the given rules version. Before
 	// failing, it refreshes the members' status, in case one was just upgraded.
 	AllowAfterReport(context.Context, version.Rules) error

@@ -103,7 +103,6 @@ func (*testFollower) Resign() error { return nil }
 func (*testFollower) NewestKnownRules() version.Rules {
 	return version.OldestRules
 }
-func (*testFollower) AllShareRetractionFolds() bool                         { return true }
 func (*testFollower) AllowAfterReport(context.Context, version.Rules) error { return nil }
 func (*testFollower) CheckSpace(*store.WriteCommand) error                  { return nil }
 func (*testFollower) AdmitMemory(*store.WriteCommand) (func(), error)       { return nil, nil }
