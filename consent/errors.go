@@ -49,9 +49,8 @@ var (
 		"ids, and don't link ids that many people share")
 	// ErrLongHistory is returned when a history is too long to refold. Refolding is required for
 	// retractions, undos, historical checks, and out-of-order events that may allow something.
-	ErrLongHistory = errors.New("nothing was recorded: an id's history is too long to " +
-		"reevaluate. Send its events oldest first, one per call, or see HISTORY_TOO_LONG in " +
-		"docs/errors.md")
+	ErrLongHistory = errors.New("an id's history is too long to reevaluate: send its events " +
+		"oldest first, one per call, or see HISTORY_TOO_LONG in docs/errors.md")
 	// ErrUpgrade is returned for a command that some replicas can't apply yet, because they run an
 	// older version. The wrapping error names them.
 	ErrUpgrade = errors.New("this operation isn't supported by all replicas yet")

@@ -116,7 +116,9 @@ func setField(e *consentv1.Event, name, cell string, times *timeColumn) (err err
 	case "source":
 		return setText(&e.Evidence.Source, cell, maxSourceBytes)
 	case "proof":
-		return setText(&e.Evidence.Reference, cell, maxReferenceBytes)
+		err := setText(&e.Evidence.Reference, cell, maxReferenceBytes)
+		e.Evidence.SharedReference = e.Evidence.SharedReference && err != nil
+		return err
 	case "valid_from", "expires_at":
 		at, err := times.read(cell)
 		if err != nil {

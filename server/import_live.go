@@ -7,8 +7,6 @@ import (
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/consentd/consentd/server/internal/convert"
-	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
 // writeMessage writes the rows of a message.
@@ -24,10 +22,6 @@ func (s *importSession) writeMessage(ctx context.Context, m *importMessage) erro
 
 	var links, rest, erasures []importRow
 	for _, row := range m.rows {
-		for i := range row.events {
-			convert.CorrectDate(&row.events[i].Event)
-		}
-
 		switch row.events[0].Event.Kind {
 		case event.Linked:
 			links = append(links, row)
@@ -105,7 +99,7 @@ func (s *importSession) mayOverrideRow(
 		}
 	}
 
-	_, person, err := s.personOf(ctx, t, sent, datedLater, buf)
+	person, err := s.personOf(ctx, t, sent, datedLater, buf)
 	if err != nil {
 		return false, err
 	}
@@ -114,7 +108,7 @@ func (s *importSession) mayOverrideRow(
 	}), nil
 }
 
-// writeSteps corrects and amends each group of rows and writes it, one group at a time.
+// writeSteps corrects each group of rows and writes it, one group at a time.
 func (s *importSession) writeSteps(
 	ctx context.Context, m *importMessage, steps ...[]importRow,
 ) error {
@@ -125,7 +119,6 @@ func (s *importSession) writeSteps(
 		if err := s.correctClockSkew(ctx, m.target, rows); err != nil {
 			return err
 		}
-		amendRows(ctx, m, rows)
 		if err := s.writeAll(ctx, m, rows); err != nil {
 			return err
 		}
@@ -133,36 +126,9 @@ func (s *importSession) writeSteps(
 	return nil
 }
 
-// amendRows amends the events of rows as if they were one write: see write_amend.go.
-func amendRows(ctx context.Context, m *importMessage, rows []importRow) {
-	var events []event.SubjectEvent
-	for _, row := range rows {
-		events = append(events, row.events...)
-	}
-
-	// The message's erasures are written last, but may end the references of these rows.
-	for _, row := range m.rows {
-		if row.events[0].Event.Kind == event.Erased {
-			events = append(events, row.events[0])
-		}
-	}
-	amended := (&amender{target: m.target}).amend(ctx, events)
-
-	first, doubts := 0, amended.doubts
-	for r := range rows {
-		end := first + len(rows[r].events)
-		rows[r].events = amended.events[first:end:end]
-		for ; len(doubts) > 0 && doubts[0].event < end; doubts = doubts[1:] {
-			doubts[0].event -= first
-			rows[r].doubts = append(rows[r].doubts, doubts[0])
-		}
-		first = end
-	}
-}
-
-// correctClockSkew lets an opt-out override a recorded consent dated up to five minutes later, and
-// rejects a consent dated less than ten seconds after a recorded opt-out. It applies to events of
-// any age, because the source stream may lag.
+// correctClockSkew lets an opt-out override a recorded consent dated up to five minutes later. It
+// applies to events of any age, because the source stream may lag. A consent that is committed after
+// this read counts as arriving after the opt-out.
 func (s *importSession) correctClockSkew(
 	ctx context.Context, t *writeTenant, rows []importRow,
 ) error {
@@ -173,12 +139,13 @@ func (s *importSession) correctClockSkew(
 		return nil
 	}
 
-	names := t.tenant.Names
 	var buf rules.Buffer
-	for r, row := range rows {
-		rejected := false
+	for _, row := range rows {
 		for n, sent := range row.events {
-			record, person, err := s.personOf(ctx, t, &sent, nil, &buf)
+			if !sent.Event.IsOptOut() {
+				continue
+			}
+			person, err := s.personOf(ctx, t, &sent, nil, &buf)
 			if err != nil {
 				return err
 			}
@@ -187,37 +154,29 @@ func (s *importSession) correctClockSkew(
 			// latest result.
 			at := sent.Event.OccurredAt
 			for _, id := range person {
-				corrected := rules.CorrectClockSkew(sent.Event, id.Before, names,
+				corrected := rules.CorrectClockSkew(sent.Event, id.Before, t.tenant.Names,
 					sent.Event.OccurredAt)
 				at = max(at, corrected.OccurredAt)
 			}
 			row.events[n].Event = sent.Event.FromStream(at)
-			rejected = rejected || rules.MayPrecedeOptOut(sent.Event, record, names)
-		}
-
-		if rejected {
-			invalid := rpcerror.Invalid("events.occurred_at",
-				"consent rejected: it is dated less than ten seconds after an opt-out, which may "+
-					"be clock skew. If the person did consent again, use 'consentd record grant'")
-			keepBlockingEvents(rows[r:r+1], s.statuses.ofItem(ctx, invalid))
 		}
 	}
 	return nil
 }
 
-// personOf returns the record of an event's subject, and the records of all ids that the event
-// applies to. A linked id is identified only by its pseudonym (RecordChange.Subject is empty),
-// unless the caller passes it in the named slice.
+// personOf returns the records of all ids that a blocking event applies to. A linked id is
+// identified only by its pseudonym (RecordChange.Subject is empty), unless the caller passes it in
+// the named slice.
 func (s *importSession) personOf(
 	ctx context.Context, t *writeTenant, sent *event.SubjectEvent,
 	named []string, buf *rules.Buffer,
-) (rules.Record, []backend.RecordChange, error) {
+) ([]backend.RecordChange, error) {
 	record, err := s.State.Record(ctx, t.tenant, sent.Subject, buf)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	if !record.HasLinks() || !sent.Event.IsDenial() { // only blocking events apply to linked ids
-		return record, []backend.RecordChange{{Subject: sent.Subject, Before: record}}, nil
+	if !record.HasLinks() {
+		return []backend.RecordChange{{Subject: sent.Subject, Before: record}}, nil
 	}
 
 	// The subject's record lacks the consents of linked ids. Preview the write to get the full
@@ -228,5 +187,5 @@ func (s *importSession) personOf(
 		Events:   []event.SubjectEvent{*sent},
 		Compared: named,
 	})
-	return record, preview.Records, err
+	return preview.Records, err
 }

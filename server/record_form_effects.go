@@ -70,8 +70,9 @@ func (s *recordService) verifyChoices(
 		return nil
 	}
 
-	choice, first := "opt-out", outcome.GetIneffective()[0]
-	if first.GetProblem() == consentv1.ChoiceProblem_CHOICE_PROBLEM_STILL_DENIED {
+	choice, first := "opt-out", outcome.GetIneffective()[0].GetProblem()
+	if first == consentv1.ChoiceProblem_CHOICE_PROBLEM_STILL_DENIED ||
+		first == consentv1.ChoiceProblem_CHOICE_PROBLEM_NOT_RENEWED {
 		choice = "consent"
 	}
 	return rpcerror.WithText(apierrors.ErrNoEffect,
@@ -141,9 +142,15 @@ func (f *writtenForm) ignored(index uint32) *consentv1.IgnoredConsent {
 	return nil
 }
 
-// verifyConsent returns nil if the permission of the consent at index is allowed.
+// verifyConsent returns nil if the consent at index applies, and its permission is allowed.
 func (f *writtenForm) verifyConsent(index uint32, name string) *ineffectiveChoice {
 	answer := f.decide(f.policy.Permission(name))
+	ignored := f.ignored(index)
+	if answer.Allowed && ignored != nil {
+		return &ineffectiveChoice{
+			consentv1.ChoiceProblem_CHOICE_PROBLEM_NOT_RENEWED, name + ": " + ignored.GetMessage(),
+		}
+	}
 	if answer.Allowed {
 		return nil
 	}
@@ -153,7 +160,7 @@ func (f *writtenForm) verifyConsent(index uint32, name string) *ineffectiveChoic
 	if f.mayCheck || answer.Reason == consent.ReasonNoticeOutdated {
 		text += fmt.Sprintf(" (%s)", answer.Reason)
 	}
-	if ignored := f.ignored(index); ignored != nil {
+	if ignored != nil {
 		text += ": " + ignored.GetMessage()
 	} else if !f.mayCheck && f.written.GetEffects()[index] == consentv1.Effect_EFFECT_SUPERSEDED {
 		text += ", because an event that isn't older than submitted_at overrides the consent"

@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/testcrash"
 	"github.com/consentd/consentd/internal/test/testlong"
+	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/peerrpc"
@@ -31,7 +32,8 @@ type replica struct {
 	id   string
 	node *cluster.Node
 	stop func()
-	rig  // clients connected to this replica
+	link *testnet.Proxy // carries the connections from the other replicas
+	rig                 // clients connected to this replica
 }
 
 // startReplica starts a replica that bootstraps a cluster with the replicas at the given addresses.
@@ -39,8 +41,11 @@ func startReplica(
 	t *testing.T, id, key string, listener net.Listener, addresses []string,
 ) (r *replica, started <-chan error) {
 	t.Helper()
+	raftAddress := testnet.FreeAddress(t)
+	link := testnet.NewProxy(t, raftAddress, 0)
 	wire := must[*cluster.PeerMux](t)(cluster.OpenPeerMux(background(t), cluster.PeerMuxOptions{
-		Listen: "127.0.0.1:0",
+		Listen:    raftAddress,
+		Advertise: link.Address,
 	}))
 	peers := peerrpc.NewClient(peerrpc.ClientOptions{Dial: wire.DialPeer})
 	node := must[*cluster.Node](t)(cluster.New(cluster.Options{
@@ -51,7 +56,7 @@ func startReplica(
 		// Use generous timeouts, because a busy machine delays heartbeats and freshness proofs.
 		ElectionTimeout: time.Second, MaxStaleness: 4 * time.Second,
 	}))
-	r = &replica{id: id, node: node}
+	r = &replica{id: id, node: node, link: link}
 	r.server = must[*Server](t)(New(Options{
 		State: node, Records: node, Policies: node, Cluster: node, Discovery: node, Watching: node,
 		Ready: node.Ready,

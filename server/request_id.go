@@ -9,6 +9,7 @@ import (
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/server/internal/rpcerror"
+	"google.golang.org/protobuf/proto"
 )
 
 // areIdempotent reports whether a write of the given events may be executed twice.
@@ -38,6 +39,18 @@ func (c *sharedState) requestID(
 				"uuid.uuid7() in Python 3.14 or v7() of JavaScript's uuid, or omit it")
 	}
 	return backend.RequestID(id), nil
+}
+
+// encodeSent returns the backend.Write.Sent of a request. The request must omit the fields that a
+// retry may change, such as wait_for.
+func encodeSent(request proto.Message) []byte {
+	// Only invalid UTF-8 fails, and the store then compares the events instead.
+	options := proto.MarshalOptions{Deterministic: true}
+	sent, err := options.MarshalAppend([]byte(proto.MessageName(request)), request)
+	if err != nil {
+		return nil
+	}
+	return sent
 }
 
 // requestTime returns the time in a request id, or zero if it isn't a UUIDv7.

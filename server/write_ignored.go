@@ -2,119 +2,160 @@ package server
 
 import (
 	"context"
+	"fmt"
+	"slices"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/server/internal/convert"
+	"github.com/consentd/consentd/server/internal/optoutcount"
+	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-const (
-	endedReferenceText = "the consent is ignored, because its reference was already used before " +
-		"an opt-out or another blocking event: if the person has consented again, send a new " +
-		"reference, as for each submission"
-	endedReplayText = "the confirmation or revocation counts as a replay, because its reference " +
-		"was already used before an opt-out or another blocking event: if it is new, send a new " +
-		"reference"
-	missingTimeText = "the consent is ignored, because it has no time, and so may be older than " +
-		"the person's opt-out: send the time of the consent in occurred_at"
-)
-
-// doubtCause says why an event may be older than a blocking event.
-type doubtCause uint8
-
-const (
-	hasEndedReference doubtCause = iota
-	lacksTime
-	// repeatsWithoutTime is a stamped consent, which may replay one that was ignored as undated.
-	repeatsWithoutTime
-	// isEndedReplay is a confirmation or a revocation that the history has shown to be a replay.
-	isEndedReplay
-)
-
-// doubt is an event for one permission that may be older than a blocking event.
-type doubt struct {
-	event      int
-	permission string // empty for a revocation
-	cause      doubtCause
-	sentAt     consent.Time // a consent's time before the amendment, or zero
-}
-
-// ignoredConsents returns up to maxReported of the doubted events that had no effect.
+// ignoredConsents returns up to maxReported of a write's events that were ignored. isLive is set for
+// the rows of a stream.
 //
-// Only the record after the write can tell. A new reference may share its hash with an ended one,
-// and a replay under a linked id has the effect Applied, because it is new to that id.
+// Unlike the other warnings, this one isn't best effort, because nothing else tells the caller that
+// the person is still denied. So it waits for the write's revision, and fails without it.
 func (t *writeTenant) ignoredConsents(
-	ctx context.Context, a amendment, result *backend.WriteResult, tenantAfter tenantAfterWrite,
-) (list []*consentv1.IgnoredConsent) {
-	var buf *rules.Buffer
-	for _, d := range a.doubts {
-		// Of two doubts about a consent, the first is its ended reference, which no time fixes.
-		n := len(list)
-		isListed := n > 0 && int(list[n-1].GetEvent()) == d.event &&
-			list[n-1].GetPermission() == d.permission
-		if isListed || n == maxReported {
-			continue
-		}
-		if d.cause == isEndedReplay {
-			list = append(list, d.proto())
-			continue
-		}
+	ctx context.Context, events []event.SubjectEvent, result *backend.WriteResult, isLive bool,
+) (list []*consentv1.IgnoredConsent, _ error) {
+	mayBeIgnored := func(e event.SubjectEvent) bool { return rules.MayBeIgnored(&e.Event) }
+	if !slices.ContainsFunc(events, mayBeIgnored) {
+		return nil, nil
+	}
 
-		tenant := tenantAfter()
-		if tenant == nil || tenant.Policy == nil || tenant.Policy.Permission(d.permission) == nil {
+	view, err := t.shared.views.View(ctx, consent.Consistency{AtLeast: result.Revision})
+	if err != nil {
+		return nil, errUnreported(err)
+	}
+	tenant := view.Tenants[t.name]
+	if tenant == nil || tenant.Policy == nil {
+		return nil, nil
+	}
+
+	previewed := map[string]rules.Record{}
+	for _, change := range result.Records {
+		previewed[change.Subject] = change.After
+	}
+
+	buf := new(rules.Buffer)
+	for i := range events {
+		e := &events[i]
+		if !mayBeIgnored(*e) {
 			continue
 		}
-		if buf == nil {
-			buf = new(rules.Buffer)
-		}
-		e, p := &a.events[d.event], tenant.Policy.Permission(d.permission)
-		record, err := t.shared.State.Record(ctx, tenant, e.Subject, buf)
-		if err != nil {
-			continue
-		}
-		for i := range result.Records { // set by a preview
-			if result.Records[i].Subject == e.Subject {
-				record = result.Records[i].After
+		record, isPreviewed := previewed[e.Subject]
+		if !isPreviewed {
+			if record, err = t.shared.State.Record(ctx, tenant, e.Subject, buf); err != nil {
+				return nil, errUnreported(err)
 			}
 		}
 
-		// A consent that precedes the blocking event is overridden, whatever else it lacks.
-		sent := event.Event{OccurredAt: d.sentAt}
-		givenAt := sent.Clamped(result.Stamp).OccurredAt
-		blockedAt := record.BlockedAt(p, tenant.Names)
-		isLater := blockedAt != 0 && (blockedAt < givenAt || d.sentAt == 0)
-		isDenied := !rules.Decide(p, record, rules.Question{}, result.Stamp).Allowed
-		hasFailed := isDenied || result.Effects[d.event] == event.Superseded
-
-		// An undated consent stays in the record beside an objection to profiling.
-		keptSince := e.Event.Clamped(result.Stamp).OccurredAt
-		if d.cause == repeatsWithoutTime { // the original counts
-			keptSince = 0
-		}
-		isKept := record.HasConsentSince(p.ID, max(keptSince, blockedAt+1)) &&
-			(d.cause != lacksTime || !isDenied)
-		if isLater && hasFailed && !isKept {
-			list = append(list, d.proto())
+		for _, part := range e.Event.SplitByPermission() {
+			cause := record.WhyIgnored(part, tenant, result.Stamp)
+			if cause != rules.NotIgnored && isLive && rules.MayPrecedeOptOut(part, record, tenant.Names) {
+				cause = rules.SkewedClock
+			}
+			if cause != rules.NotIgnored && len(list) < maxReported {
+				list = append(list, &consentv1.IgnoredConsent{
+					Event:      uint32(i),
+					Permission: part.FirstPermission(),
+					Cause:      consentv1.IgnoredCause(cause),
+					Message:    ignoredText(part.Kind, cause),
+				})
+			}
 		}
 	}
-	return list
+	return list, nil
 }
 
-func (d doubt) proto() *consentv1.IgnoredConsent {
-	cause, text := consentv1.IgnoredCause_IGNORED_CAUSE_ENDED_REFERENCE, endedReferenceText
-	switch d.cause {
-	case hasEndedReference:
-	case isEndedReplay:
-		text = endedReplayText
-	case lacksTime, repeatsWithoutTime:
-		cause, text = consentv1.IgnoredCause_IGNORED_CAUSE_MISSING_TIME, missingTimeText
+// errUnreported returns the error for a committed write whose effects this replica can't read.
+func errUnreported(cause error) error {
+	return fmt.Errorf("%w (its effects can't be read: %s)", consent.ErrOutcomeUnknown, cause.Error())
+}
+
+// ignoredText returns the cause and the remedy of an ignored event.
+func ignoredText(kind event.Kind, cause rules.IgnoredCause) string {
+	switch {
+	case cause == rules.SkewedClock:
+		return "the consent is ignored, because it is dated less than ten seconds after an " +
+			"opt-out, which may be clock skew: if the person did consent again, use " +
+			"'consentd record grant'"
+	case cause == rules.EndedSignUp:
+		return "the confirmation is ignored, because an opt-out has ended the sign-up, or " +
+			"confirm_within has passed: if the person confirmed earlier, send that time, and " +
+			"otherwise ask them to sign up again"
+	case kind == event.Confirmed && cause == rules.MissingTime:
+		return "the confirmation is ignored, because it may belong to an earlier sign-up: send " +
+			"its time, or the reference of the sign-up"
+	case kind == event.Confirmed:
+		return "the confirmation is ignored, because its reference belongs to an earlier sign-up " +
+			"or confirmation: send the reference of the latest sign-up"
+	case kind.Lifts():
+		return "the revocation is ignored, because its reference was already used before an " +
+			"opt-out or another blocking event: if it is new, send a new reference"
+	case cause == rules.MissingTime:
+		return "the consent is ignored, because it has no time, and so may be older than the " +
+			"person's opt-out or last consent: send the time of the consent"
+	case cause == rules.ReusedReference:
+		return "the consent isn't renewed, because its reference was already used, and the first " +
+			"consent keeps its date and notice: if the person has consented again, send a new " +
+			"reference, as for each submission"
+	default:
+		return "the consent is ignored, because its reference was already used before an opt-out " +
+			"or another blocking event: if the person has consented again, send a new reference, " +
+			"as for each submission"
 	}
-	return &consentv1.IgnoredConsent{
-		Event:      uint32(d.event),
-		Permission: d.permission,
-		Cause:      cause,
-		Message:    text,
+}
+
+// unclearConfirmations returns the indexes of up to maxReported double opt-in confirmations with
+// neither their own time nor a reference. Such an event may be a replay of an older confirmation.
+func unclearConfirmations(events []event.SubjectEvent) (indexes []uint32) {
+	for i := range events {
+		e := &events[i].Event
+		lacksTime := e.OccurredAt == 0 || e.LacksTime()
+		isUnclear := e.Kind == event.Confirmed && e.Evidence.Reference == "" && lacksTime
+		if isUnclear && len(indexes) < maxReported {
+			indexes = append(indexes, uint32(i))
+		}
+	}
+	return indexes
+}
+
+// checkConfirmations fails a completed write if it has an unclear confirmation that was ignored, and
+// the policy sets confirm_by_reference.
+func (s *recordService) checkConfirmations(
+	ctx context.Context, r *consentv1.WriteEventsRequest, written *consentv1.WriteEventsResponse,
+) error {
+	var bad rpcerror.InvalidError
+	for _, ignored := range written.GetIgnoredConsents() {
+		if !slices.Contains(written.GetUnclearConfirmations(), ignored.GetEvent()) {
+			continue
+		}
+		target, err := s.writeTenantOf(ctx, r.GetTenant())
+		if err != nil || convert.RequirePolicy(target.tenant) != nil {
+			return err
+		}
+
+		name := ignored.GetPermission()
+		if p := target.tenant.Policy.Permission(name); p != nil && p.ConfirmByReference {
+			bad.Add(fmt.Sprintf("events[%d]", ignored.GetEvent()),
+				rpcerror.Invalid("evidence.reference", "can't tell which consent to %s this double "+
+					"opt-in confirms: set evidence.reference to the sign-up form's id, or set "+
+					"occurred_at", name))
+		}
+	}
+
+	switch {
+	case !bad.HasViolations():
+		return nil
+	case r.GetValidateOnly() || !slices.ContainsFunc(r.GetEvents(), optoutcount.MayBlock):
+		return &bad
+	default:
+		return optOutsKept(&bad, nil, r.GetEvents(), written)
 	}
 }

@@ -42,6 +42,9 @@ func writeKeepingOptOuts(
 
 	partial := w
 	partial.Events = event.BlockingParts(w.Events)
+	if w.Sent != nil {
+		partial.Sent = append([]byte("blocking events of "), w.Sent...)
+	}
 	switch {
 	case len(partial.Events) == 0:
 		return result, err

@@ -247,7 +247,9 @@ func (s *syncTarget) formerNames(t *testing.T, rename func()) {
 		}
 
 		reply := s.writeEach(t, provenOn(id, granted, "forms/2", 0, current))
-		wantIgnored(t, reply.GetIgnoredConsents(), missingTime)
+		if len(reply.GetIgnoredConsents()) != 1 {
+			t.Errorf("IgnoredConsents of %s = %v, want one", id, reply.GetIgnoredConsents())
+		}
 		s.want(t, id, current, false)
 
 		reply = s.writeEach(t, provenOn(id, granted, "forms/3", 5, current))

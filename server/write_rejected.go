@@ -24,8 +24,8 @@ import (
 )
 
 // A mistake in one event must not discard the opt-outs beside it. So the server records the valid
-// opt-outs of a rejected write by themselves, and then fails the call. It leaves out erasures,
-// which can't be undone. A write that meets a full disk is split earlier: see write_partial.go.
+// blocking events of a rejected write by themselves, and then fails the call. It leaves out
+// erasures, which can't be undone. A write that meets a full disk is split earlier: see write_partial.go.
 
 // isRejection reports whether a write failed because of what it contains, so that its opt-outs
 // alone may succeed. After an outage or a timeout, they would fail too.
@@ -58,9 +58,18 @@ func (s *recordService) failKeepingOptOuts(
 		return failure
 	}
 
-	// The write may have been rejected for naming too many ids.
+	// A restore admits no attributes, so they must not take the other events with them. And the
+	// write may have been rejected for naming too many ids.
+	isAttributes := func(ev *consentv1.Event) bool { return ev.GetAttributes() != nil }
+	var parts [][]*consentv1.Event
+	for _, wantsAttributes := range [...]bool{false, true} {
+		isOther := func(ev *consentv1.Event) bool { return isAttributes(ev) != wantsAttributes }
+		ofKind := slices.DeleteFunc(slices.Clone(kept), isOther)
+		parts = slices.AppendSeq(parts, slices.Chunk(ofKind, maxWriteSubjects))
+	}
+
 	written := new(consentv1.WriteEventsResponse)
-	for part := range slices.Chunk(kept, maxWriteSubjects) {
+	for _, part := range parts {
 		response, err := s.writeByContent(ctx, target, part, r.GetRequestId())
 		if err != nil {
 			return optOutsFailed(rpcerror.NameTenant(failure, target.name), err)
@@ -91,17 +100,40 @@ func optOutsKept(
 		}
 	}
 
-	metadata := map[string]string{apierrors.RevisionKey: written.GetRevision()}
 	if len(kept) < blocking || optoutcount.Miss(kept, written.GetUncovered()) != nil {
+		metadata := map[string]string{apierrors.RevisionKey: written.GetRevision()}
 		return rpcerror.Amend(rejection, "; the write's valid opt-outs are recorded, but some of "+
 			"its blocking events may not be in effect", metadata)
 	}
-	metadata[apierrors.OptOutsRecordedKey] = "true"
-	return rpcerror.Amend(rejection, "; the write's opt-outs are recorded", metadata)
+	return optOutsRecorded(rejection, written.GetRevision())
 }
 
-// validOptOuts returns the opt-outs that can be written by themselves. It removes evidence that is
-// invalid, because an opt-out needs none.
+// optOutsRecorded returns the error for a rejected call whose blocking events are all in effect.
+func optOutsRecorded(rejection error, revision string) error {
+	return rpcerror.Amend(rejection, "; the write's opt-outs are recorded", map[string]string{
+		apierrors.RevisionKey:        revision,
+		apierrors.OptOutsRecordedKey: "true",
+	})
+}
+
+// keptPart returns the part of an event that a rejected write keeps, or nil if there is none.
+func keptPart(sent *consentv1.Event) *consentv1.Event {
+	part, blocks := event.BlockingPart(protoevent.Event(sent))
+	switch {
+	case !blocks || part.Kind == event.Erased:
+		return nil
+	case part.Kind != event.AttributesSet:
+		return sent
+	}
+
+	kept := proto.CloneOf(sent)
+	kept.Attributes = protoevent.Attributes(&part.Attributes)
+	kept.SaleDayAssumed = false
+	return kept
+}
+
+// validOptOuts returns the blocking events that can be written by themselves. It removes evidence
+// that is invalid, because such an event needs none.
 func (t *writeTenant) validOptOuts(events []*consentv1.Event) (valid []*consentv1.Event) {
 	var names *event.Names
 	if t.tenant != nil {
@@ -111,7 +143,7 @@ func (t *writeTenant) validOptOuts(events []*consentv1.Event) (valid []*consentv
 	// The tenant has room for only so many names, so each event is tried with the earlier ones.
 	accepts := func(sent *consentv1.Event) bool {
 		one, err := convert.SubjectEvents([]*consentv1.Event{sent}, t.tenant, t.now)
-		if err != nil || !one[0].Event.IsSafeToRetry() {
+		if err != nil || !event.IsBlocking(&one[0].Event) {
 			return false
 		}
 		more, err := names.AddScope(one[0].Event.Scope)
@@ -122,8 +154,9 @@ func (t *writeTenant) validOptOuts(events []*consentv1.Event) (valid []*consentv
 		return true
 	}
 
-	for _, sent := range events {
-		if !optoutcount.MayBlock(sent) {
+	for _, whole := range events {
+		sent := keptPart(whole)
+		if sent == nil {
 			continue
 		}
 		if accepts(sent) {
@@ -249,9 +282,12 @@ type runRequest func(request any) (response any, err error)
 func failWriteKeepingPermitted(
 	r *consentv1.WriteEventsRequest, refusal *auth.EventRefusal, run runRequest,
 ) error {
-	kept := slices.DeleteFunc(slices.Clone(r.GetEvents()), func(ev *consentv1.Event) bool {
-		return !protoevent.Event(ev).IsSafeToRetry() || !refusal.Permits(ev)
-	})
+	var kept []*consentv1.Event
+	for _, ev := range r.GetEvents() {
+		if part := keptPart(ev); part != nil && refusal.Permits(part) {
+			kept = append(kept, part)
+		}
+	}
 	if len(kept) == 0 || r.GetValidateOnly() {
 		return refusal
 	}

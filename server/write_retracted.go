@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
@@ -15,8 +14,8 @@ import (
 )
 
 // The fold keeps an event that equals a retracted one retracted. But Anna's real opt-out may have
-// been retracted along with the wrong ones, and resending it must deny. So the server moves such an
-// opt-out by a millisecond before it writes it: see retractedHistory.renew.
+// been retracted along with the wrong ones, and resending it must deny. So the store moves such an
+// opt-out by a millisecond.
 //
 // Erasures, undated events and the rows of a file stay retracted, and their sender has to learn
 // that. The effect can't say so, because an opt-out that is merely older than another is Superseded
@@ -158,25 +157,6 @@ func (h *retractedHistory) originalOf(sent event.Event, arrival consent.Time) ev
 		}
 	}
 	return sent
-}
-
-// renew moves an event that equals a retracted one to the nearest time at which it doesn't. The
-// date stays the same, because it orders the refusal in a TC string.
-func (h *retractedHistory) renew(e *event.Event, arrival consent.Time) {
-	original := h.originalOf(*e, arrival)
-	if !h.isRetracted[original.ID()] {
-		return
-	}
-
-	step := consent.Time(1)
-	at := original.OccurredAt.Std()
-	if endsDay := at.Add(time.Second).Day() != at.Day(); endsDay {
-		step = -1
-	}
-	e.OccurredAt, e.Replaces = original.OccurredAt, 0
-	for h.isRetracted[e.ID()] {
-		e.OccurredAt += step
-	}
 }
 
 // hasReplacement reports whether another event does all that a retracted event would do. Once

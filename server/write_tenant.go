@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/apierrors"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/server/internal/convert"
 	"github.com/consentd/consentd/server/internal/rpcerror"
@@ -64,6 +65,19 @@ func (t *writeTenant) load(ctx context.Context, c consent.Consistency) error {
 // loadNewest loads the tenant once the local state includes all acknowledged writes.
 func (t *writeTenant) loadNewest(ctx context.Context) error {
 	return t.load(ctx, consent.Consistency{Full: true})
+}
+
+// previewNewest previews a write on a state that includes all acknowledged writes, unless catching
+// up would take too long.
+func (t *writeTenant) previewNewest(
+	ctx context.Context, w backend.Write,
+) (backend.WriteResult, error) {
+	if !t.newest {
+		spare, cancel := withSpareTime(ctx)
+		defer cancel()
+		_ = t.loadNewest(spare) // a dry run also works without a leader
+	}
+	return t.shared.Records.Preview(ctx, w)
 }
 
 // convertFor runs a request conversion against the write's tenant. If a permission is unknown, it

@@ -121,7 +121,7 @@ func (eval *evaluation) isMinor() bool {
 		}
 	}
 	if born == (event.Date{}) {
-		return false
+		return eval.record.isMinorOfUnknownAge()
 	}
 
 	// A birth date that was cleared still applies, until the person consents again. Otherwise

@@ -86,7 +86,7 @@ const (
 
 // traits returns the properties of a record that determine which rules can match it. The arguments
 // are the results of decidingFacts.
-func (s *factSet) traits(facts []uint64, last uint64) (has traits) {
+func (s *factSet) traits(r Record, facts []uint64, last uint64) (has traits) {
 	// Blocking events sort at either end of the facts (see firstLateDenial), so check both ends.
 	if len(facts) > 0 && (facts[0] < factKey(factRequested, 0) || last >= firstLateDenial) {
 		has = withDenial
@@ -104,7 +104,8 @@ func (s *factSet) traits(facts []uint64, last uint64) (has traits) {
 
 	// Check for a birth date or a guardian's refusal, whose time readSubject stores in
 	// s[factSubject].
-	if s[factAttributes]>>dateShift|s[factSubject] != 0 {
+	mayBeChild := last >= factKey(factSubject, birthCleared) && r.isMinorOfUnknownAge()
+	if s[factAttributes]>>dateShift|s[factSubject] != 0 || mayBeChild {
 		has |= withAge
 	}
 	return has

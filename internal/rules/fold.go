@@ -235,9 +235,7 @@ func (f *foldState) applyStep(s *statements, m timelineStep) event.Effect {
 	if isEffective(s.events, s.retractedBy, m.event) && m.retractedAt == 0 {
 		effect = f.applyAt(ev, m)
 	} else if ev.Kind == event.Erased {
-		// Retracting an erasure doesn't restore the erased attributes, so record that they may be
-		// missing (see mayLackAttributes).
-		f.raise(factSubject, erasureRetracted, ev.OccurredAt)
+		f.noteRetractedErasure(ev)
 	}
 
 	f.keepReference(ev)

@@ -158,13 +158,15 @@ func (f *foldState) replaysRefusal(refusal *event.Event) bool {
 // clearing it would validate a child's consents.
 func (f *foldState) recordClearedBirthDate(ev *event.Event) {
 	born := ev.Attributes.BirthDate
-	hadBirthDate := f.record.attributes()>>dateShift != 0
-	if born == nil || !hadBirthDate {
+	if born == nil {
 		return
 	}
 	if *born != (event.Date{}) {
 		// A new birth date replaces any cleared one, so remove the birthCleared marker.
 		f.drop(factSubject, birthCleared)
+		return
+	}
+	if hadBirthDate := f.record.attributes()>>dateShift != 0; !hadBirthDate {
 		return
 	}
 

@@ -108,7 +108,7 @@ func (c *FoldContext) findExactReplays(all []event.Event, from int) []LateOutcom
 		ev := &all[from+i]
 		content := ev.ContentID()
 		candidates := byTime[timedContent{content, ev.OccurredAt}]
-		if c.mayBeReplay(ev) || matchesAtAnyTime(ev) {
+		if c.matchesEarlierCopies(ev) || matchesAtAnyTime(ev) {
 			candidates = byContent[content]
 		}
 

@@ -242,6 +242,24 @@ func (f *foldState) erase(at consent.Time) {
 	f.raise(factSuppressed, 0, at)
 }
 
+// noteRetractedErasure records that attributes may be missing, because retracting an erasure
+// doesn't restore them (see mayLackAttributes and isMinorOfUnknownAge).
+func (f *foldState) noteRetractedErasure(erasure *event.Event) {
+	f.raise(factSubject, erasureRetracted, erasure.OccurredAt)
+	if erasure.OfMinor && f.record.attributes()>>dateShift == 0 {
+		f.raise(factSubject, birthCleared, erasure.OccurredAt)
+	}
+}
+
+// IsMinorAt reports whether the record's birth date makes the person younger than 18 at that time.
+func (r Record) IsMinorAt(at consent.Time) bool { return !r.attributes().isAdult(at) }
+
+// isMinorOfUnknownAge reports whether the person is a child whose erasure was retracted, and who
+// has had no birth date since. A birth date that is merely cleared stays in the record.
+func (r Record) isMinorOfUnknownAge() bool {
+	return r.subjectTime(birthCleared) != 0 && r.attributes()>>dateShift == 0
+}
+
 // guardianRefusalWithExceptions returns the facts of a guardian's refusal. For a global refusal, it
 // includes later per-permission authorizations. Otherwise an erasure would reapply the refusal to
 // those permissions.

@@ -284,13 +284,8 @@ func (f *foldState) noteDelivery(id event.NameID, confirmation *event.Event) {
 	}
 }
 
-// MayConfirmOther reports whether a confirmation without a reference would be ambiguous, because
+// mayConfirmOther reports whether a confirmation without a reference would be ambiguous, because
 // the permission has several consents or a blocking event.
-func (r Record) MayConfirmOther(permission string, names *event.Names) bool {
-	f := foldState{record: r, c: FoldContext{Names: names}}
-	return f.mayConfirmOther(names.ID(event.PermissionName, permission))
-}
-
 func (f *foldState) mayConfirmOther(id event.NameID) bool {
 	first, end := f.record.grantsOf(id)
 	return end-first > 1 || f.deniedAt(id) != 0

@@ -109,6 +109,10 @@ func attributeKey(e *event.Event, field attributeField, reference string) Lookup
 // flag means that the consent's actual time was unknown.
 func (k LookupKey) undatedKey() LookupKey { return k.flagKey("undated") }
 
+// UndoneKey returns the key of a flag that means that k's event was removed by the undo of an
+// import.
+func (k LookupKey) UndoneKey() LookupKey { return k.normalized().flagKey("undone") }
+
 // retractedKey returns the key of a flag that outlives the removal of k's event from the history.
 // The flag means that the event was retracted. The key includes the event's id, so that the
 // retraction can itself be retracted.

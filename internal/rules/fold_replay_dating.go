@@ -14,7 +14,8 @@ import (
 // One rule covers all events that may allow something. An event is split into statements, such as
 // one per permission or attribute, with the keys listed below. The first statement with a given key
 // is called the original. A later one without an explicit time is a replay: it takes the original's
-// time, and counts as undated or retracted if the original does.
+// time, and counts as undated or retracted if the original does. A later one that is Unique takes
+// only the time, because the CRM may send Monday's consent with the time of the row's last change.
 //
 //	consent, confirmation, proof   kind, permission and reference
 //	revocation with a reference    kind and reference
@@ -59,6 +60,8 @@ type Removal struct {
 	// HasRetraction is set if a retraction targets the event, even if that retraction isn't in
 	// effect.
 	HasRetraction bool
+	// IsUndone is set if the event's import is undone. A corrected import may follow.
+	IsUndone bool
 }
 
 // Traces returns the extra keys under which the caller must store the event's time when it removes
@@ -93,6 +96,9 @@ func Traces(e *event.Event, why Removal) (keys []LookupKey) {
 		if why.HasRetraction {
 			keys = append(keys, statement.retractedKey(e.ID()))
 		}
+		if why.IsUndone && e.MayBeUnique() {
+			keys = append(keys, statement.UndoneKey())
+		}
 	}
 	return keys
 }
@@ -108,6 +114,9 @@ type statements struct {
 	// first maps each replay-detection key to the index of the first event with that key. It is nil
 	// if no event may be a replay.
 	first map[LookupKey]int
+	// firstValid is like first, but omits the retracted events, and the replays that inherit their
+	// retraction. It is nil until it is needed.
+	firstValid map[LookupKey]int
 	// ofRemoved lists the effective retractions whose targets were removed from the history.
 	ofRemoved []*event.Event
 }
@@ -184,7 +193,7 @@ func (s *statements) findFirsts() {
 func isBetterOriginal(ev, current *event.Event) bool {
 	// An invalid consent gets no preference, because it adds no grant to the record.
 	isDatedConsent := func(e *event.Event) bool {
-		return e.Kind == event.Granted && !e.IsDenial() && !e.MayBeReplay()
+		return e.Kind == event.Granted && !e.IsDenial() && !e.LacksTime()
 	}
 	if isDatedConsent(ev) != isDatedConsent(current) {
 		// A proof never displaces a consent with an explicit time, even if the proof is older.
@@ -222,6 +231,9 @@ func (s *statements) originalOf(part *event.Event) original {
 	// Usually this is the first event with the same key. A proof that doesn't specify its consent's
 	// time (GrantAt) needs more work, because it could wrongly attach to a newer consent.
 	first := s.firstWithKeyOf(part)
+	if !part.LacksTime() {
+		return s.originalOfUnique(part, first)
+	}
 	if part.Kind != event.EvidenceAdded || part.GrantAt != 0 {
 		return first
 	}
@@ -241,6 +253,53 @@ func (s *statements) originalOf(part *event.Event) original {
 	return first
 }
 
+// originalOfUnique returns the original of a Unique event, given the first occurrence of its key.
+//
+// A bug records Anna's consent with a wrong time, and an operator retracts it. Her consent is then
+// sent with the right time. That event is the new original, so its own replays are backdated to it.
+func (s *statements) originalOfUnique(part *event.Event, first original) original {
+	if first.retractedAt == 0 {
+		return original{at: first.at}
+	}
+
+	// An erasure may have removed the correction too, and only the first time is remembered.
+	erasesFirst := func(e event.Event) bool {
+		return e.Kind == event.Erased && first.at <= e.OccurredAt && e.OccurredAt < part.OccurredAt
+	}
+	if s.c.missingOriginalTime(part) != 0 && slices.ContainsFunc(s.events, erasesFirst) {
+		return original{at: first.at}
+	}
+
+	if s.firstValid == nil {
+		s.findFirstValid()
+	}
+	if i, found := s.firstValid[statementKey(part)]; found {
+		return original{at: min(s.events[i].OccurredAt, part.OccurredAt)}
+	}
+	return original{at: part.OccurredAt}
+}
+
+// findFirstValid builds s.firstValid.
+func (s *statements) findFirstValid() {
+	s.firstValid = map[LookupKey]int{}
+	for i := range s.events {
+		ev := &s.events[i]
+		if ev.Kind == event.EvidenceAdded || isRetractedAt(s.retractedBy, i) {
+			continue
+		}
+
+		for _, part := range ev.ReplayableParts() {
+			if ev.LacksTime() && s.firstWithKeyOf(&part).retractedAt != 0 {
+				continue
+			}
+			key := evidenceKey(&part)
+			if j, found := s.firstValid[key]; !found || ev.OccurredAt < s.events[j].OccurredAt {
+				s.firstValid[key] = i
+			}
+		}
+	}
+}
+
 // firstWithKeyOf returns the first occurrence of the given event's replay-detection key, searching
 // both the history and the events removed from it.
 func (s *statements) firstWithKeyOf(part *event.Event) original {
@@ -249,10 +308,10 @@ func (s *statements) firstWithKeyOf(part *event.Event) original {
 	first := &s.events[index]
 	inHistory := s.own(index)
 
-	// If the first event in the history has an explicit time, trust it, even if another id has an
+	// If the first event in the history can't be a replay, trust its time, even if another id has an
 	// earlier occurrence. The exceptions are an invalid consent, and a proof that merely refers to
 	// the consent.
-	if first.Kind == part.Kind && !first.IsDenial() && !first.LacksTime() {
+	if first.Kind == part.Kind && !first.IsDenial() && !first.LacksTime() && !first.Unique {
 		return inHistory
 	}
 

@@ -18,7 +18,7 @@ func isSubmission(e *event.Event) bool {
 }
 
 // IsReplayOf reports whether e has the same evidence as the given earlier event. If so, e is a
-// replay of it, unless e has an explicit time. e must come from SplitByPermission.
+// replay of it, provided that e.MayBeReplay is true. e must come from SplitByPermission.
 func IsReplayOf(e, original *event.Event) bool {
 	hasSameKey := func(known event.Event) bool { return evidenceKey(&known) == evidenceKey(e) }
 	return e.IsReplayable() && slices.ContainsFunc(original.ReplayableParts(), hasSameKey)
@@ -142,9 +142,9 @@ type submissionState struct {
 }
 
 // absorbReplay reports whether added duplicates an earlier consent, and so must not be appended to
-// list. A duplicate can only narrow the validity period of its original. A resubmission with a
-// different explicit time is a new grant, but inherits the submission's earlier start and end
-// dates.
+// list. A duplicate can only narrow the validity period of its original. A consent with a shared
+// reference and a different explicit time is a new grant, but inherits the submission's earlier
+// start and end dates.
 func (f *foldState) absorbReplay(list []limitedGrant, added *limitedGrant, ev *event.Event) bool {
 	reference := ev.Evidence.Reference
 	key := submissionKey{permission: added.permission, reference: reference}
@@ -221,6 +221,12 @@ func (f *foldState) isNamedBy(g grant, use *event.Event, submittedAt consent.Tim
 // any other import. Attributes are excluded, because they can change and change back.
 func matchesAtAnyTime(e *event.Event) bool { return e.Undated && e.Kind != event.AttributesSet }
 
+// matchesEarlierCopies reports whether the event duplicates an earlier one that differs only in its
+// time. A Unique event doesn't, because its own time applies if the earlier one is retracted.
+func (c *FoldContext) matchesEarlierCopies(e *event.Event) bool {
+	return e.LacksTime() && c.mayBeReplay(e)
+}
+
 // IndexOfOriginal returns the index in history of the event that event exactly replays, or -1.
 // Exact replays needn't be stored. If event has no explicit time, the comparison ignores
 // OccurredAt, Undated and Stamped.
@@ -236,7 +242,7 @@ func (c *FoldContext) IndexOfOriginal(history []event.Event, ev event.Event) int
 		}
 	}
 
-	mayBeReplay := c.mayBeReplay(&ev)
+	matchesEarlier := c.matchesEarlierCopies(&ev)
 	anyTime := matchesAtAnyTime(&ev)
 	encoded := event.AppendEvent(nil, ev.WithoutArrivalMetadata())
 	var encodedOld []byte
@@ -250,7 +256,7 @@ func (c *FoldContext) IndexOfOriginal(history []event.Event, ev event.Event) int
 		// the stored event the new event's timestamp.
 		old := history[i].WithoutArrivalMetadata()
 		switch {
-		case mayBeReplay && old.OccurredAt <= ev.OccurredAt:
+		case matchesEarlier && old.OccurredAt <= ev.OccurredAt:
 			// Ignore the timestamps only if the stored event isn't newer. If it is, it may itself
 			// be a replay of the incoming event.
 			old.OccurredAt, old.Undated = ev.OccurredAt, ev.Undated

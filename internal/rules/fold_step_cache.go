@@ -40,6 +40,7 @@ type stepCache struct {
 
 	readsGrantReferences bool
 	hasTiedReferences    bool // consents with different references have the same time
+	hasMovableStep       bool // a retraction may change the time of a Unique event
 }
 
 // cachedStep is a step of the timeline with its results.
@@ -106,6 +107,7 @@ func (c *stepCache) chainSubmissions() {
 	for i := range c.steps {
 		step := &c.steps[i]
 		ev := c.partOf(step)
+		c.hasMovableStep = c.hasMovableStep || s.isUniqueReplay(&ev, step.event)
 		if ev.Kind == event.Erased && isEffective(s.events, s.retractedBy, step.event) {
 			clear(latest)
 		}
@@ -133,6 +135,14 @@ func (c *stepCache) chainSubmissions() {
 			c.readsGrantReferences = c.readsGrantReferences || readsGrantReferences(&ev)
 		}
 	}
+}
+
+// isUniqueReplay reports whether part of the event at index is Unique, and repeats a reference.
+func (s *statements) isUniqueReplay(part *event.Event, index int) bool {
+	if part.LacksTime() || !part.MayBeReplay() {
+		return false
+	}
+	return s.first[statementKey(part)] != index || s.firstWithKeyOf(part).at != part.OccurredAt
 }
 
 // partOf returns the event of a step, with only that step's permission.
@@ -210,6 +220,9 @@ func (c *stepCache) isExact() bool {
 	switch f := &c.state; {
 	case len(f.record) > maxCachedWords:
 		// The records would take too much memory.
+		return false
+	case c.hasMovableStep:
+		// The cache keeps the steps in their order.
 		return false
 	case f.recorded != nil, len(f.invalid) > 0:
 		// A guardian's authorization or a confirmation may depend on steps that aren't tracked.

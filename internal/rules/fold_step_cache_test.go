@@ -53,6 +53,7 @@ func drawDenseHistory(t *rapid.T) (history []event.Event) {
 			e.Scope.Permissions = []string{p.Name, "crm", p.Name}
 		case e.Kind.Lifts() && oneIn(t, 2, "with a reference"):
 			e.Evidence.Reference = drawReference(t)
+			e.Unique = e.MayBeUnique()
 		case hasLinks && oneIn(t, 3, "link"):
 			e = event.Event{Kind: event.Linked, OccurredAt: e.OccurredAt}
 			if oneIn(t, 2, "replaces") {

@@ -360,6 +360,7 @@ func drawScenarioEvent(
 		}
 	}
 	e.Stamped = !e.IsDenial() && e.GrantAt == 0 && oneIn(t, 4, "without a time of its own")
+	e.Unique = e.MayBeUnique() && !oneIn(t, 3, "with a shared reference")
 	return e
 }
 

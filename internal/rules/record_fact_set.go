@@ -23,7 +23,7 @@ func (s *factSet) read(r Record, all []uint64, p *policy.Permission) traits {
 	}
 	if len(facts) > maxScannedFacts {
 		s.search(r, p)
-		return s.traits(facts, last)
+		return s.traits(r, facts, last)
 	}
 
 	for _, word := range facts {
@@ -44,7 +44,7 @@ func (s *factSet) read(r Record, all []uint64, p *policy.Permission) traits {
 	if last >= factKey(factSubject, guardianRefused) {
 		s.readSubject(r, p)
 	}
-	return s.traits(facts, last)
+	return s.traits(r, facts, last)
 }
 
 // search is the variant of read for large records. It does a binary search for each fact kind.
@@ -181,9 +181,10 @@ func (s *factSet) needsGuardian(r Record, p *policy.Permission, givenAt consent.
 	born := attrs.birthDate()
 	refusedAt := s.at(factSubject) // time of the guardian's refusal (see readSubject)
 	authorisedUntil := s.at(factAuthorised)
+	mayBeChild := born == (event.Date{}) && r.isMinorOfUnknownAge()
 
 	switch {
-	case born == (event.Date{}) && refusedAt == 0:
+	case born == (event.Date{}) && refusedAt == 0 && !mayBeChild:
 		// Without a birth date, a person is assumed to be an adult.
 		return false
 	case givenAt <= authorisedUntil:
@@ -192,7 +193,7 @@ func (s *factSet) needsGuardian(r Record, p *policy.Permission, givenAt consent.
 	case authorisedUntil == 0 && attrs.isTrue(answerGuardian):
 		// An authorization written by the first release has no time, and covers all consents.
 		return false
-	case born != (event.Date{}) && givenAt < r.reachesConsentAgeAt(p, born, givenAt):
+	case mayBeChild, born != (event.Date{}) && givenAt < r.reachesConsentAgeAt(p, born, givenAt):
 		// The person was under age when they consented. The consent doesn't become valid as they
 		// get older.
 		return true

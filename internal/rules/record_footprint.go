@@ -118,8 +118,7 @@ func (r Record) UntimedConsents(p *policy.Policy) iter.Seq[UntimedConsent] {
 	return func(yield func(UntimedConsent) bool) {
 		for i := range r.grantCount() {
 			g := r.grant(i)
-			first, _ := r.grantsOf(g.permission)
-			isUndated := grantNotes(r.fact(factUndated, g.permission)).of(i - first).undated
+			isUndated := r.isUndatedGrant(i)
 			hash := r.referenceHashOf(g)
 
 			isUntimed := isUndated || hash&hashLacksTime != 0

@@ -102,7 +102,8 @@ const (
 	// firstLateDenial).
 	otherErased
 
-	// Added by FifthRules (see record_limits.go).
+	// Added by FifthRules (see record_limits.go). For birthCleared without a birth date, see
+	// isMinorOfUnknownAge.
 	birthCleared      // when the birth date was cleared; it still applies to earlier consents
 	bornElsewhere     // the birth date comes from another id of the person
 	contractElsewhere // when another id's active contract began

@@ -95,10 +95,13 @@ func (r Record) hasPermanentRefusal() bool {
 // consent.
 func (m *denialMerger) addBirthDate(other Record) {
 	own, theirs := m.record.attributes(), other.attributes()
+	isFirstDate := own>>dateShift == 0
 	if theirs>>dateShift == 0 {
+		if isFirstDate && other.isMinorOfUnknownAge() {
+			m.raise(factSubject, birthCleared, other.subjectTime(birthCleared))
+		}
 		return
 	}
-	isFirstDate := own>>dateShift == 0
 
 	// answers records whether the guardian authorizations are this id's own (ownAnswers) or were
 	// copied from linked ids (othersAnswers). It is zero if this id has its own birth date.

@@ -20,7 +20,7 @@ import (
 const (
 	// Revocation entries have ids in [revocationFacts, submissionFacts).
 	revocationFacts = submissionFacts >> 1
-	// revocationLacksTime flags a revocation without an explicit time. The lower bits hold the
+	// revocationLacksTime flags a revocation that may be a replay. The lower bits hold the
 	// hash.
 	revocationLacksTime = revocationFacts >> 1
 	// groundsHashes is the first hash value for GroundsRecorded events. They have their own range,
@@ -89,7 +89,7 @@ func (f *foldState) keepRevocation(ev *event.Event) {
 		id |= groundsHashes - sourceHashes + hash%sourceHashes
 	}
 
-	if ev.LacksTime() {
+	if ev.LacksTime() || ev.Unique {
 		id |= revocationLacksTime
 	}
 	f.rememberRevocation(id, ev.OccurredAt)

@@ -26,7 +26,7 @@ type referenceHash uint16
 const (
 	// referenceHashBits is the number of bits in a referenceHash.
 	referenceHashBits = 14
-	// hashLacksTime flags a consent without an explicit time.
+	// hashLacksTime flags a consent that may be a replay: see Event.MayBeReplay.
 	hashLacksTime referenceHash = 1 << (referenceHashBits - 1)
 	// hashMask selects the hash bits, without the hashLacksTime flag.
 	hashMask = hashLacksTime - 1
@@ -55,8 +55,8 @@ const (
 	fnvPrime32  = 16777619
 )
 
-// newReferenceHash hashes an event's evidence reference. It sets hashLacksTime if the event has no
-// explicit time, and so may be a replay.
+// newReferenceHash hashes an event's evidence reference. It sets hashLacksTime if the event may be
+// a replay.
 func newReferenceHash(ev *event.Event) referenceHash {
 	hash := hashOfText(ev.Evidence.Reference)
 	if ev.MayBeReplay() {

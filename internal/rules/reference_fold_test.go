@@ -80,7 +80,7 @@ type refStep struct {
 type refForm struct{ at, from, until consent.Time }
 
 // refSteps returns the events in the order in which they take effect for p. An event without an
-// explicit timestamp takes the time of the first event for the same form.
+// explicit timestamp, or a Unique one, takes the time of the first event for the same form.
 func refSteps(p *policy.Permission, history []event.Event) []refStep {
 	var steps []refStep
 	for i, e := range history {
@@ -94,12 +94,13 @@ func refSteps(p *policy.Permission, history []event.Event) []refStep {
 		names := func(e event.Event) bool {
 			return !needsPermissions(e.Kind) || slices.Contains(e.Scope.Permissions, p.Name)
 		}
+		mayBeReplay = mayBeReplay && (e.Stamped || e.Undated || e.Unique)
 		hasTime := false // the form's first consent has an explicit timestamp
 		for _, other := range history {
 			a, b := e.Evidence, other.Evidence
 			isSame := a.Reference == b.Reference && (a.Reference != "" ||
 				a.Method == b.Method && a.Source == b.Source)
-			if !mayBeReplay || !e.Stamped && !e.Undated || !names(e) || !names(other) || !isSame {
+			if !mayBeReplay || !names(e) || !names(other) || !isSame {
 				continue
 			}
 			isDated := e.Kind == event.Granted && !refIsDenial(other) && !other.Stamped &&
@@ -110,7 +111,7 @@ func refSteps(p *policy.Permission, history []event.Event) []refStep {
 			}
 		}
 		for _, proof := range history { // earlier evidence may reference the form
-			if e.Kind == event.Granted && mayBeReplay && (e.Stamped || e.Undated) && !hasTime &&
+			if e.Kind == event.Granted && mayBeReplay && !hasTime &&
 				proof.Kind == event.EvidenceAdded && names(proof) &&
 				proof.Evidence.Reference != "" && proof.Evidence.Reference == e.Evidence.Reference {
 				first.OccurredAt = min(first.OccurredAt, proof.OccurredAt)

@@ -130,9 +130,8 @@ func FoldRetracted(
 	f := newFoldState(r, maxAddedWords(&ev), c)
 	f.keepReference(&ev)
 
-	// Remember the retracted erasure, because retracting it doesn't restore the erased attributes.
 	if ev.Kind == event.Erased {
-		f.raise(factSubject, erasureRetracted, ev.OccurredAt)
+		f.noteRetractedErasure(&ev)
 	}
 
 	f.updateSummary(&ev, entryKeysOf(&ev), summary, ev.Kind != event.Retracted)
@@ -182,7 +181,7 @@ func foldsAfter(e *event.Event, sameTime []event.Event) bool {
 	// A new consent can reorder events with the same evidence reference and timestamp. If it has
 	// start or end dates, they may all sort later (see sortMoments). If it has an explicit time,
 	// they may turn into replays of it.
-	changesSubmission := e.Terms.IsLimited() || (e.Kind == event.Granted && !e.MayBeReplay())
+	changesSubmission := e.Terms.IsLimited() || (e.Kind == event.Granted && !e.LacksTime())
 
 	for i := range sameTime {
 		other := &sameTime[i]
@@ -220,7 +219,7 @@ func isOtherPartOf(e, other *event.Event) bool {
 // entry is the summary entry for the event's content hash. The logic must match
 // FoldContext.IndexOfOriginal.
 func replaysContent(e *event.Event, entry SummaryEntry) bool {
-	if e.MayBeReplay() && entry.has(contentIsSeen) {
+	if e.LacksTime() && e.IsReplayable() && entry.has(contentIsSeen) {
 		return true
 	}
 	return matchesAtAnyTime(e) && entry.has(contentHasUndated)

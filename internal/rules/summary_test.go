@@ -87,6 +87,7 @@ func drawReplay(t *rapid.T, history []event.Event, at consent.Time) event.Event 
 		e.Attributes.GuardianAuthorised != nil {
 		e.Evidence.Reference = rapid.SampledFrom([]string{"", "a", "b", "c"}).Draw(t, "reference")
 	}
+	e.Unique = e.MayBeUnique() && !oneIn(t, 3, "with a shared reference")
 	switch rapid.IntRange(0, 6).Draw(t, "time") {
 	case 0, 1:
 		e.Stamped = !e.IsDenial()

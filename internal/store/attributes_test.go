@@ -87,33 +87,6 @@ func TestCorrectedAttribute(t *testing.T) {
 	}
 }
 
-// TestRetractedWithItsDate replays a retracted withdrawal. With its original date, the replay is
-// the same event and stays retracted. Without a date, it is a new withdrawal.
-func TestRetractedWithItsDate(t *testing.T) {
-	t.Parallel()
-	f := newFeeder(t, openStore(t, Options{}))
-	write := func(e event.Event) rules.State {
-		f.apply(f.command(nthKey(1), e))
-		return f.consent("games").State
-	}
-	no := eventAt(event.Withdrawn, firstStamp-hour, "games")
-	no.Evidence.Reference = "clicks/9"
-	write(granted(firstStamp-2*hour, "games"))
-	write(no)
-	if got := write(retractionOf(0, no)); got != rules.StateGiven {
-		t.Fatalf("consent state after the retraction = %v, want StateGiven", got)
-	}
-	if got := write(no); got != rules.StateGiven {
-		t.Errorf("consent state after a dated replay of the withdrawal = %v, want %v",
-			got, rules.StateGiven)
-	}
-	no.OccurredAt = 0
-	if got := write(no); got != rules.StateWithdrawn {
-		t.Errorf("consent state after an undated replay of the withdrawal = %v, want %v",
-			got, rules.StateWithdrawn)
-	}
-}
-
 // TestUndatedReplayOfRevocation records a revocation from one source and a blocking event from
 // another. The first source then replays its revocation without a date, as a nightly job would. The
 // replay has no effect unless that source also sent a blocking event in between.

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -76,6 +77,23 @@ type WriteCommand struct {
 	// Caller identifies the events' writer in the history. It doesn't affect the outcome, and isn't
 	// encoded under FirstRules.
 	Caller string
+
+	// Request describes the request that the events come from. It needs TenthRules unless it is zero.
+	Request Request
+}
+
+// Request describes a request as its caller sent it.
+type Request struct {
+	// Digest distinguishes a retry from another request with the same id. If it is zero, the hash of
+	// the command's events does.
+	Digest [16]byte
+	// Copies is the number of events at the command's end that the caller didn't send, because they
+	// are copies for its other ids.
+	Copies int
+	// IsLive marks an import from a running system, as opposed to a file.
+	IsLive bool
+	// IsUntimed is set if the request id doesn't say when the caller sent the request.
+	IsUntimed bool
 }
 
 // requiredRules returns the oldest rules version that supports the write and all of its events.
@@ -86,6 +104,9 @@ func (w *WriteCommand) requiredRules() version.Rules {
 	}
 	if w.ImportNumber != 0 {
 		needs = version.FourthRules
+	}
+	if w.Request != (Request{}) {
+		needs = version.TenthRules
 	}
 
 	for i := range w.Events {
@@ -176,6 +197,10 @@ type BoundCommand struct {
 //
 //	kindNamed | length and name | write
 //
+// Since TenthRules, a write may be preceded by its Request:
+//
+//	kindRequested | digest | copies | is live | is untimed | write
+//
 // An undoable import is preceded by its number and the delta-encoded rows of its events:
 //
 //	kindNumbered | number | length and differences | write
@@ -200,6 +225,7 @@ const (
 	kindBound     = 12
 	kindNoted     = 13
 	kindRetention = 14
+	kindRequested = 15
 )
 
 // EncodeCommand encodes one command for EntryOf or ClockedEntryOf.
@@ -216,6 +242,9 @@ func EncodeCommand(c Command) []byte {
 	// Omit the headers under FirstRules, because no release accepts them with that version.
 	if c.Rules != version.FirstRules {
 		dst = appendHeaders(dst, c.Rules, c.Writer, caller)
+		if c.Write != nil && c.Write.Request != (Request{}) {
+			dst = appendRequestHeader(dst, c.Write.Request)
+		}
 		if c.Write != nil && c.Write.ImportNumber != 0 {
 			dst = appendImportHeader(dst, c.Write)
 		}
@@ -263,6 +292,12 @@ func appendKindAndFields(dst []byte, c *Command) []byte {
 		return appendRestore(append(dst, kindRestore), c.Restore, c.Rules)
 	}
 	panic("store: empty command")
+}
+
+func appendRequestHeader(dst []byte, r Request) []byte {
+	dst = append(append(dst, kindRequested), r.Digest[:]...)
+	dst = binary.AppendUvarint(dst, uint64(r.Copies))
+	return appendBool(appendBool(dst, r.IsLive), r.IsUntimed)
 }
 
 // appendImportHeader appends the number of an import and the rows of its events. Rows are
@@ -399,6 +434,7 @@ type commandHeaders struct {
 	caller string
 	note   []byte // the note of a policy
 
+	request      Request
 	importNumber uint64
 	rows         []byte // the encoded rows of the import's events
 }
@@ -494,6 +530,17 @@ func (h *commandHeaders) read(reader *fieldReader, known version.Rules) {
 		}
 	}
 
+	if h.kind == kindRequested && h.rules >= version.TenthRules {
+		h.request.Digest = reader.array()
+		h.request.Copies = int(min(reader.Uvarint(), math.MaxInt32))
+		h.request.IsLive = reader.bool()
+		h.request.IsUntimed = reader.bool()
+		h.kind = reader.Byte()
+		if h.kind != kindWrite && h.kind != kindImport && h.kind != kindNumbered {
+			reader.Fail(fmt.Errorf("unexpected request header for command kind %d", h.kind))
+		}
+	}
+
 	if h.kind == kindNumbered && h.rules >= version.FourthRules {
 		h.importNumber = reader.Uvarint()
 		h.rows = reader.Bytes()
@@ -510,6 +557,8 @@ func mayNameCaller(kind byte, rulesVersion version.Rules) bool {
 	switch kind {
 	case kindWrite, kindImport, kindNumbered:
 		return true
+	case kindRequested:
+		return rulesVersion >= version.TenthRules
 	case kindPolicy, kindNoted:
 		return rulesVersion >= version.SixthRules
 	default:
@@ -517,15 +566,20 @@ func mayNameCaller(kind byte, rulesVersion version.Rules) bool {
 	}
 }
 
-// decodeWrite decodes the fields of a write. The hashed payload is everything after the request id.
+// decodeWrite decodes the fields of a write. Without a digest, the hashed payload is everything
+// after the request id.
 func decodeWrite(reader *fieldReader, headers *commandHeaders) (*WriteCommand, payloadHash) {
 	write := &WriteCommand{
 		RequestID:    backend.RequestID(reader.array()),
 		Import:       headers.kind == kindImport,
 		ImportNumber: headers.importNumber,
 		Caller:       headers.caller,
+		Request:      headers.request,
 	}
-	payload := hashPayload(reader.Rest)
+	payload := payloadHash(write.Request.Digest)
+	if payload == (payloadHash{}) {
+		payload = hashPayload(reader.Rest)
+	}
 
 	write.Tenant = reader.Text()
 	for reader.more() {
@@ -553,7 +607,7 @@ func decodeWrite(reader *fieldReader, headers *commandHeaders) (*WriteCommand, p
 	return write, payload
 }
 
-// decodePolicyCommand hashes the same payload as decodeWrite.
+// decodePolicyCommand hashes everything after the request id.
 func decodePolicyCommand(
 	reader *fieldReader, headers *commandHeaders,
 ) (*PolicyCommand, payloadHash) {

@@ -330,6 +330,7 @@ func writeLongHistories(txn *entryTxn, write WriteCommand, cost Cost) {
 		return !cost.Long[keyed.Key] && keyed.Event.Kind != event.Linked
 	}
 	write.Events = slices.DeleteFunc(slices.Clone(write.Events), isCheap)
+	write.Request.Copies = 0 // their positions have changed
 	txn.collectRetractions(&write)
 	_, _ = writeEvents(txn, &write) // the state machine will return the same error
 }

@@ -20,8 +20,9 @@ type eventDater struct {
 	subject *pendingSubject
 
 	event      *event.Event
-	sentAt     consent.Time // the caller's timestamp, or 0
+	sentAt     consent.Time // the caller's timestamp after any correction, or 0
 	isImported bool
+	keepsTime  bool // the timestamp isn't corrected for a slow clock
 }
 
 // date sets the event's time. names is the tenant's name table.
@@ -36,7 +37,7 @@ func (d *eventDater) date(names *event.Names) {
 		ev.MovedBy = 0
 	}
 
-	if !d.isImported { // imported events keep their timestamps
+	if !d.keepsTime {
 		d.correctSlowClock(names)
 	}
 
@@ -139,8 +140,8 @@ func (d *eventDater) dateReplay() (isEarlier bool) {
 		d.dateReplayOfFutureEvent()
 	}
 
-	// Only an event without its own timestamp (Stamped) can replay an event under a linked id.
-	if !ev.Stamped || !ev.IsReplayable() || s.links == nil {
+	mayReplayLinked := (ev.Stamped || ev.Unique) && ev.IsReplayable() && s.links != nil
+	if !mayReplayLinked {
 		return false
 	}
 
@@ -195,9 +196,10 @@ func (d *eventDater) dateReplayOfFutureEvent() {
 func (d *eventDater) earliestInGroup(ev *event.Event) consent.Time {
 	txn, s := d.txn, d.subject
 
-	// Skip the history search for consents and confirmations. Their replays are backdated later,
-	// when the linked ids' records are merged: see rules.LinkedID.Served.
-	needsHistory := ev.Kind != event.Granted && ev.Kind != event.Confirmed
+	// Skip the history search for consents. Their replays are backdated later, when the linked ids'
+	// records are merged: see rules.LinkedID.Served. A confirmation without a time doesn't need it
+	// either, because after an opt-out it confirms only the consent with its reference.
+	needsHistory := ev.Kind != event.Granted && (ev.Kind != event.Confirmed || ev.Unique)
 
 	first := ev.OccurredAt
 	for i, other := range othersInGroup(txn, s) {

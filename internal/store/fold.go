@@ -47,6 +47,11 @@ func (w *eventWriter) fold(f *eventFold) event.Effect {
 	key, ev := f.key, f.event()
 	s := txn.subject(key)
 
+	if w.isSuspectCopy(f, s) {
+		w.noteCorrection(f, correction{isDropped: true})
+		return event.Superseded
+	}
+
 	run := w.retractions[key]
 	if run != nil && !run.continuesWith(ev, s) {
 		delete(w.retractions, key)
@@ -103,15 +108,18 @@ func (w *eventWriter) prepareEvent(f *eventFold, s *pendingSubject) {
 		Import: f.write.ImportNumber,
 	}
 
+	corrected := w.correct(f, s)
 	dater := eventDater{
 		txn:        txn,
 		key:        f.key,
 		subject:    s,
 		event:      ev,
-		sentAt:     f.sentAt,
+		sentAt:     ev.OccurredAt,
 		isImported: f.write.Import,
+		keepsTime:  f.write.Import || corrected.at != 0,
 	}
 	dater.date(w.tenant.Names)
+	w.annotate(f, s, corrected)
 
 	if ev.Kind == event.Retracted && w.retractions[f.key] == nil {
 		eraser{txn: txn, key: f.key, subject: s, policy: w.tenant.Policy}.finish()
@@ -193,12 +201,15 @@ func (w *eventWriter) foldFromHistory(
 	// opt-out is retracted and she opts out again, the store may assign both the same time, but the
 	// second must apply.
 	//
-	// Imported events count as replays, and stay retracted. So do events with the same explicit
-	// timestamp, except under outdated rules. Non-blocking events also stay retracted, because no
-	// opt-out is lost that way.
+	// renewIfRetracted handles events with an explicit timestamp, except under outdated rules.
+	// Non-blocking events stay retracted, because no opt-out is lost that way.
 	isNewEvent := !f.write.Import && (f.sentAt == 0 || txn.isOutdated())
 	if isNewEvent && ev.IsDenial() {
 		makeDistinctFromRetracted(ev, history)
+	}
+	if w.renewIfRetracted(f, retractionTargetsOf(history)) {
+		txn.loadSkippedRepeats(f.key, s, ev, foldCtx)
+		history = txn.plainEvents(s.history)
 	}
 
 	var outcome foldOutcome

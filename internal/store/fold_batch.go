@@ -46,7 +46,7 @@ func (w *WriteCommand) oldEvents(now consent.Time) map[Key][]int {
 
 	positions := map[Key][]int{}
 	for i := range w.Events {
-		if keyed := &w.Events[i]; isOldEvent(&keyed.Event, now) {
+		if keyed := &w.Events[i]; isOldEvent(&keyed.Event, now) && !w.isUntimedCopy(i) {
 			positions[keyed.Key] = append(positions[keyed.Key], i)
 		}
 	}
@@ -157,8 +157,10 @@ func (b *backfill) fold(effects []event.Effect) {
 	history := txn.plainEvents(s.history)
 	b.markDormantUses(history, foldCtx)
 
+	retracted := retractionTargetsOf(history)
 	events := make([]event.Event, len(folds))
 	for i := range folds {
+		b.writer.renewIfRetracted(folds[i], retracted)
 		events[i] = *folds[i].event()
 	}
 	hadOlderRules := len(s.record) > 0 && s.record.FoldedBy() < foldCtx.Rules

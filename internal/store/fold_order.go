@@ -6,16 +6,17 @@ import (
 	"github.com/consentd/consentd/internal/rules/event"
 )
 
-// The order in which a write's events are folded affects the cost, but not the record. An event
-// that sorts last is cheap, and any other may need the whole history. This file chooses the fold
-// order. Ordinals in the ledger still follow the request order.
+// This file chooses the order in which a write's events are folded. That mostly affects the cost:
+// an event that sorts last is cheap, and any other may need the whole history. Ordinals in the
+// ledger still follow the request order.
 
-// foldEvents folds all events of the write, and returns their effects. The optional linkExists
+// foldEvents folds the events of the write, and returns their effects. It leaves out the deferred
+// ones, which the caller must fold once it has resolved the write's links. The optional linkExists
 // marks the events that repeat an existing link.
-func (w *eventWriter) foldEvents(linkExists []bool) []event.Effect {
+func (w *eventWriter) foldEvents(linkExists []bool) (effects []event.Effect, deferred []eventFold) {
 	txn, events := w.txn, w.write.Events
 	txn.loadShort(w.write.WriteCommand)
-	effects := make([]event.Effect, len(events))
+	effects = make([]event.Effect, len(events))
 
 	folds := make([]eventFold, len(events))
 	for i := range events {
@@ -43,21 +44,51 @@ func (w *eventWriter) foldEvents(linkExists []bool) []event.Effect {
 	// release assigned, and foldOldReplay has to see each of its events.
 	if !txn.isOutdated() && !w.write.isRestored() {
 		w.foldOldEvents(folds, effects)
+		folds, deferred = w.deferUntimed(folds)
 		putConsentsFirst(folds)
 	}
-	for i := 0; i < len(folds) && txn.err == nil; i++ {
-		if f := &folds[i]; effects[f.position] == 0 {
-			txn.loop.Pace()
-			effects[f.position] = w.fold(f)
-		}
-	}
+	w.foldEach(folds, effects)
 
 	for i, exists := range linkExists {
 		if exists {
 			effects[i] = event.Unchanged
 		}
 	}
-	return effects
+	return effects, deferred
+}
+
+// foldEach folds the events that have no effect yet, in order.
+func (w *eventWriter) foldEach(folds []eventFold, effects []event.Effect) {
+	for i := 0; i < len(folds) && w.txn.err == nil; i++ {
+		if f := &folds[i]; effects[f.position] == 0 {
+			w.txn.loop.Pace()
+			effects[f.position] = w.fold(f)
+		}
+	}
+}
+
+// deferUntimed splits off the events that allow something and have no time, if the write also has a
+// link or a blocking event with a time. The correction of such an event depends on the person's
+// opt-outs, and a sync may send Anna's consent before the link to her opt-out.
+func (w *eventWriter) deferUntimed(folds []eventFold) (first, deferred []eventFold) {
+	revealsOptOut := func(f eventFold) bool {
+		return f.event().Kind == event.Linked || (f.event().IsDenial() && f.sentAt != 0)
+	}
+	if !w.correctsEvents() || !slices.ContainsFunc(folds, revealsOptOut) {
+		return folds, nil
+	}
+
+	first = folds[:0]
+	for _, f := range folds {
+		ev := f.event()
+		lacksTime := f.sentAt == 0 || ev.Stamped
+		if lacksTime && !ev.IsDenial() && !ev.Kind.ChangesLinks() && !ev.Kind.Lifts() {
+			deferred = append(deferred, f)
+		} else {
+			first = append(first, f)
+		}
+	}
+	return first, deferred
 }
 
 // isSelfLink reports whether the event links an id only to itself.

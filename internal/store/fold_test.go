@@ -258,8 +258,7 @@ func TestTwoWithdrawalsOfOneInstant(t *testing.T) {
 }
 
 // TestRetractedOptOutAgain records an opt-out with the same time and content as a retracted
-// opt-out. If the timestamp is explicit, the event is a replay. If the event merely arrives at that
-// time, it is a new opt-out.
+// opt-out. It stays retracted only if it comes from a list.
 func TestRetractedOptOutAgain(t *testing.T) {
 	t.Parallel()
 	const email = "newsletter/email"
@@ -271,7 +270,7 @@ func TestRetractedOptOutAgain(t *testing.T) {
 		events   int
 	}{
 		{"in a list", true, true, rules.StateGiven, 3},
-		{"with its date", true, false, rules.StateGiven, 3},
+		{"with its date", true, false, rules.StateWithdrawn, 4},
 		{"without a date", false, false, rules.StateWithdrawn, 4},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -354,13 +353,18 @@ func applyAll(t *testing.T, rt *rapid.T, events []KeyedEvent) *feeder {
 	t.Helper()
 	f := newFeederFor(t, rt)
 	f.write(nthKey(99), granted(0, "newsletter/email", "newsletter/post", "crm"))
+	hasRetraction := slices.ContainsFunc(events, func(e KeyedEvent) bool {
+		return e.Event.Kind == event.Retracted
+	})
 	for len(events) > 0 {
 		var commands []Command
 		for n := rapid.IntRange(1, 3).Draw(rt, "commands"); n > 0 && len(events) > 0; n-- {
 			size := rapid.IntRange(1, len(events)).Draw(rt, "size")
-			commands = append(commands, Command{
-				Write: &WriteCommand{Tenant: testTenant, RequestID: f.id(), Events: events[:size]},
-			})
+
+			// Only the opt-outs of a list stay retracted if they arrive after their retraction.
+			write := &WriteCommand{Tenant: testTenant, RequestID: f.id(), Events: events[:size]}
+			write.Import = hasRetraction
+			commands = append(commands, Command{Write: write})
 			events = events[size:]
 		}
 		f.apply(commands...)

@@ -457,7 +457,10 @@ func removeUndone(
 		// earliest time. Suppose Anna's consent is imported, she withdraws it, and the import is
 		// undone. The same consent in a later import must not look new. An event that stays needs
 		// the hashes too, because its new timestamp may be after the withdrawal.
-		why := rules.Removal{HasRetraction: named.has(stored.event)}
+		why := rules.Removal{
+			HasRetraction: named.has(stored.event),
+			IsUndone:      !txn.isLastRelease(),
+		}
 		keepHashes(txn, key, s, stored.event, why, txn.recordedAt)
 
 		// A removed event stays in the ledger only while it must be retained as evidence.

@@ -107,7 +107,8 @@ func withPolicy(
 	}
 
 	// Bind interns the policy's new names, and fails at the tenant's name limit.
-	tenant.Policy, tenant.Names, err = parsed.Replacing(tenant.Policy).Bind(number, tenant.Names)
+	parsed = parsed.ReplacingAt(tenant.Policy, draft.PutAt)
+	tenant.Policy, tenant.Names, err = parsed.Bind(number, tenant.Names)
 	return tenant, err
 }
 
@@ -285,6 +286,7 @@ func bindPolicy(
 	// Records may refer to channels and permissions that only older policy versions declare. Those
 	// versions provide a channel's kind, and whether a permission was renamed.
 	needsOlder := tenant.Names.HasOwnChannels() || hasUndeclaredPermission(tenant.Names, pol)
+	replacedAt := stored.PutAt
 	for before := stored.Version - 1; before > 0 && needsOlder; before-- {
 		older, err := readPolicy(from, policyRef{tenant.Number, before}, 0)
 		if err != nil && !errors.Is(err, consent.ErrUnknownVersion) {
@@ -293,7 +295,8 @@ func bindPolicy(
 		// Skip missing or unparsable versions. A channel declared only in such a version matches
 		// every channel kind.
 		if parsed, err := known.ParsePolicy(older.Document, older.Rules); err == nil {
-			pol = pol.Replacing(parsed)
+			pol = pol.ReplacingAt(parsed, replacedAt)
+			replacedAt = older.PutAt
 		}
 	}
 

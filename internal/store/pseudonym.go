@@ -55,6 +55,14 @@ func (p Pseudonymizer) hash(text []byte) Key {
 	return Key{high, low}
 }
 
+// digestText is the domain separator of Digest.
+const digestText = "consentd request, version 1"
+
+// Digest returns the Request.Digest of an encoded request. It is keyed, because the request has ids.
+func (p Pseudonymizer) Digest(request []byte) [16]byte {
+	return [16]byte(appendKey(nil, p.hash(append([]byte(digestText), request...))))
+}
+
 // checkText is the hash input of the check value. It can't collide with a subject's input, which
 // begins with the length of the tenant's name.
 const checkText = "consentd pseudonym key check, version 1"

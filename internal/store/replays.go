@@ -31,28 +31,48 @@ func (p *replayPruner) prune(foldCtx rules.FoldContext) {
 	}
 }
 
-// replaceRenewedOptOut removes the previous copy of a repeated opt-out, so that only the first and
-// the newest copy are kept. For example, a browser sends Global Privacy Control with every page
+// replaceRenewedOptOut removes the earlier renewals of a repeated opt-out, so that only the first
+// and the newest copy are kept. For example, a browser sends Global Privacy Control with every page
 // view. Each repeat ("renewal") is written, because it must override all earlier consents.
+//
+// Event.Replaces names the newest copy that the server has seen. Two tabs may have renewed that
+// copy at once, so the search continues from there.
 func (p *replayPruner) replaceRenewedOptOut() {
-	txn, key, s, added := p.txn, p.key, p.subject, &p.added
-	renewal := added.event
-	candidates := txn.eventsAt(key, s.changes, renewal.Replaces)
-	i := slices.IndexFunc(candidates, func(h storedEvent) bool {
-		isSame := h.event.Kind == renewal.Kind && h.event.Objection == renewal.Objection &&
+	renewal := p.added.event
+	var renewals []storedEvent
+	isOfKind := func(kind event.Kind) bool { return kind == renewal.Kind }
+	p.txn.eachEventAfterChanges(p.key, renewal.Replaces, isOfKind, func(h *storedEvent) bool {
+		isSame := h.event.Objection == renewal.Objection &&
 			h.event.Evidence.Reference == renewal.Evidence.Reference &&
 			slices.Equal(h.event.Scope.Permissions, renewal.Scope.Permissions)
-		isEarlierRenewal := h.event.Replaces != 0 && h.at < added.at
-		return isSame && isEarlierRenewal && len(h.recordings) == 0
+		if isSame && h.event.Replaces != 0 && len(h.recordings) == 0 {
+			renewals = append(renewals, *h)
+		}
+		return true
 	})
-	if i < 0 {
-		return
+
+	newest := p.added.at
+	if p.txn.isLastRelease() {
+		renewals = onlyNamedRenewal(renewals, renewal)
+	} else {
+		for i := range renewals {
+			newest = max(newest, renewals[i].at)
+		}
 	}
-	previous := &candidates[i]
+	for i := range renewals {
+		if renewals[i].at < newest {
+			p.removeRenewal(&renewals[i], newest)
+		}
+	}
+}
+
+// removeRenewal removes a renewal that a later one at the given time repeats, unless it is needed.
+func (p *replayPruner) removeRenewal(previous *storedEvent, renewedAt consent.Time) {
+	txn, key, s := p.txn, p.key, p.subject
 
 	// Keep the previous copy if an id has been unlinked since, because the new copy doesn't apply
 	// to that id.
-	endedSince := func(l link) bool { return previous.at <= l.Until && l.Until < added.at }
+	endedSince := func(l link) bool { return previous.at <= l.Until && l.Until < renewedAt }
 	if s.links != nil && slices.ContainsFunc(s.links.others, endedSince) {
 		return
 	}

@@ -48,6 +48,9 @@ type pendingWrite struct {
 	// a restore replaces. The write then contains only that event, which keeps its flags and its
 	// undo metadata (storedEvent.recordings).
 	original *storedEvent
+
+	// corrections receives the correction of each event, unless it is nil.
+	corrections []correction
 }
 
 // isRestored reports whether the write carries an existing event over into a restored state. For
@@ -92,10 +95,11 @@ func (w pendingWrite) apply(txn *entryTxn) (_ []event.Effect, err error) {
 		tenant:      tenant,
 		retractions: map[Key]*retractionRun{},
 	}
-	effects := writer.foldEvents(links.exists)
+	effects, deferred := writer.foldEvents(links.exists)
 	if changesLinks {
 		links.resolve(effects)
 	}
+	writer.foldEach(deferred, effects)
 	return effects, nil
 }
 

@@ -12,35 +12,22 @@ import (
 	"github.com/consentd/consentd/internal/store"
 )
 
-// copyMode selects which consents of a mangled id, such as 16.0, are copied to the original, 16.
-type copyMode int
-
-const (
-	// copyNewConsents leaves out consents that may be older than an opt-out: see copyToOriginalID.
-	copyNewConsents copyMode = iota
-	// copyAllConsents copies every consent, even after an opt-out. RetryCommand uses it to rebuild
-	// an already executed request, so that the store recognizes the retry as a duplicate.
-	copyAllConsents
-)
-
 // Command converts a write to a store command. After the caller's events, it appends copies for the
 // variants of each id, such as bo@example.com for "Bo Li <bo@example.com>".
 func (m *Mapper) Command(w backend.Write) *store.WriteCommand {
-	return m.commandOf(w, copyNewConsents)
-}
-
-// RetryCommand is like Command, but rebuilds a request that may already have been executed. Unlike
-// Command, it copies a mangled id's consents (16.0) to the intended id (16) even if that id has an
-// opt-out. Use it only with a request id that the store has reported as used.
-func (m *Mapper) RetryCommand(w backend.Write) *store.WriteCommand {
-	return m.commandOf(w, copyAllConsents)
-}
-
-func (m *Mapper) commandOf(w backend.Write, copies copyMode) *store.WriteCommand {
 	write := m.pseudonymize(w)
 	tenant := m.store.Head().Tenants[w.Tenant] // nil until the tenant's first write
 	for i := range w.Events {
-		m.copyToSpellings(write, tenant, w.Events[i].Subject, &w.Events[i].Event, copies)
+		m.copyToSpellings(write, tenant, w.Events[i].Subject, &w.Events[i].Event)
+	}
+
+	write.Request = store.Request{
+		Copies:    len(write.Events) - len(w.Events),
+		IsLive:    w.Live,
+		IsUntimed: w.Untimed,
+	}
+	if w.Sent != nil {
+		write.Request.Digest = m.pseudonyms.Digest(w.Sent)
 	}
 	return write
 }
@@ -116,14 +103,15 @@ func compareKeys(a, b store.Key) int { return slices.Compare(a[:], b[:]) }
 // 16.0. The package comment describes the rules.
 func (m *Mapper) copyToSpellings(
 	write *store.WriteCommand, tenant *policy.Tenant, subject string, ev *event.Event,
-	copies copyMode,
 ) {
 	if ev.Kind == event.Linked {
 		// pseudonymize has already copied link events.
 		return
 	}
 	if original := subjectid.RestoredForm(subject); original != "" {
-		m.copyToOriginalID(write, original, ev, copies)
+		// The store leaves out a consent that may be older than an opt-out of the original id.
+		key := m.pseudonyms.Of(write.Tenant, original)
+		write.Events = append(write.Events, store.KeyedEvent{Key: key, Event: *ev})
 		return
 	}
 
@@ -143,33 +131,6 @@ func (m *Mapper) copyToSpellings(
 	if ev.OutlivesErasure() {
 		m.copyToExisting(write, subjectid.OtherForms(subject, tenant.KeepsCase()), ev)
 	}
-}
-
-// copyToOriginalID copies an event from a mangled id, such as 16.0, to the intended id, 16.
-//
-// An undated consent isn't copied if the original id has an opt-out. For example, a shop resends a
-// consent under 16.0 every night, and the person has opted out under 16. The record for 16 wouldn't
-// recognize the consent as a replay, so the copy would override the opt-out.
-func (m *Mapper) copyToOriginalID(
-	write *store.WriteCommand, original string, ev *event.Event, copies copyMode,
-) {
-	key := m.pseudonyms.Of(write.Tenant, original)
-
-	// The following consents are always copied:
-	//   - An invalid consent, such as a pre-ticked box, because it is a blocking event.
-	//   - A consent with an explicit date, because it can be ordered against the opt-out. An
-	//     automatic timestamp doesn't qualify: it is only the send time.
-	//   - A consent that takes its date from an imported list, because it is treated as undated and
-	//     never overrides an opt-out.
-	isConsent := ev.Kind == event.Granted && !ev.IsDenial()
-	lacksOwnDate := ev.OccurredAt == 0 || ev.Stamped
-	if isConsent && lacksOwnDate && copies == copyNewConsents {
-		var buffer rules.Buffer
-		if m.store.Record(key, &buffer).HasOptOut() {
-			return
-		}
-	}
-	write.Events = append(write.Events, store.KeyedEvent{Key: key, Event: *ev})
 }
 
 // copyToExisting appends a copy of an event for each of the given ids that already has a record.

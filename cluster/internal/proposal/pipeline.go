@@ -394,19 +394,10 @@ func inSequence(first, second func()) func() {
 }
 
 // Preview returns the result that an admitted write would have now, and writes nothing. It applies
-// the same name limit and version checks as Commit.
+// the same name limit as Commit.
 func (p *Pipeline) Preview(ctx context.Context, write *store.WriteCommand) (store.Result, error) {
 	write, err := p.limitNames(ctx, write)
 	if err != nil {
-		return store.Result{}, err
-	}
-
-	command := store.Command{Write: write}
-	ruleVersion, err := command.Needs(p.ruleSet)
-	if err != nil {
-		return store.Result{}, err
-	}
-	if err := p.replica.AllowAfterReport(ctx, ruleVersion); err != nil {
 		return store.Result{}, err
 	}
 

@@ -41,12 +41,20 @@ type Write struct {
 	Tenant    string
 	RequestID RequestID
 	Events    []event.SubjectEvent
+	// Sent is an encoding of the request as its caller sent it. A write with the same request id is
+	// a retry if Sent is equal, whatever its events are. If Sent is nil, the events must be equal.
+	Sent []byte
+	// Untimed is set if the request id doesn't say when the caller sent the request. A consent
+	// without a time then overrides no opt-out.
+	Untimed bool
 	// Compared lists additional normalized ids. If a preview includes their records, it reports
 	// them by id instead of only by pseudonym.
 	Compared []string
 	// Import marks events from an imported list, which aren't corrected for clock skew (see
 	// rules.CorrectClockSkew).
 	Import bool
+	// Live marks an import from a running system, as opposed to a file.
+	Live bool
 
 	// ImportNumber identifies an import that can be undone, or is 0. If it is set, Rows holds each
 	// event's row number.

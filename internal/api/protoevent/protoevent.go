@@ -78,6 +78,7 @@ func eventAsSent(e *consentv1.Event) event.Event {
 		SaleDayAssumed: e.GetSaleDayAssumed(),
 		Dormant:        e.GetDormant(),
 	}
+	ev.Unique = ev.MayBeUnique() && !evidence.GetSharedReference()
 
 	a := e.GetAttributes()
 	if a == nil {
@@ -167,6 +168,8 @@ func Message(e *event.Event) *consentv1.Event {
 			Method:        consentv1.Method(p.Method),
 			Source:        p.Source,
 			Reference:     p.Reference,
+
+			SharedReference: e.MayBeUnique() && !e.Unique,
 		}
 	}
 	if t := e.Terms; t != (event.Terms{}) {

@@ -30,6 +30,8 @@ const (
 // RequiredRules returns the oldest rules version that supports all of the event's fields.
 func (e *Event) RequiredRules() version.Rules {
 	switch {
+	case e.Unique, e.Lead != 0, e.OfMinor:
+		return version.TenthRules
 	case e.SaleDayAssumed, e.Verbatim, e.Timed, e.Live, e.MovedBy != 0, e.Replaces != 0,
 		e.Prompt, e.Anew:
 		return version.SeventhRules
@@ -70,6 +72,7 @@ func (e *Event) ContentID() ID {
 // that two copies of an event can be compared.
 func (e Event) WithoutArrivalMetadata() Event {
 	e.Stamped = false
+	e.Unique = false
 	e.SaleDayAssumed = false
 	e.Verbatim = false
 	e.Timed = false
@@ -78,6 +81,8 @@ func (e Event) WithoutArrivalMetadata() Event {
 	e.Live = false
 	e.Dormant = nil
 	e.MovedBy = 0
+	e.Lead = 0
+	e.OfMinor = false
 	e.Replaces = 0
 	return e
 }
@@ -260,6 +265,9 @@ func (c *codec) event(e *Event) {
 		c.optionalTime(&e.Replaces)
 		e.Prompt = c.has(e.Prompt)
 		e.Anew = c.has(e.Anew)
+		e.Unique = c.has(e.Unique)
+		c.optionalTime(&e.Lead)
+		e.OfMinor = c.has(e.OfMinor)
 	})
 }
 

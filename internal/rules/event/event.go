@@ -130,6 +130,9 @@ type Event struct {
 	// event may be a replay. Callers set it when they fill in the current time, and the store sets
 	// it on events that arrive without a time.
 	Stamped bool
+	// Unique is set if the event has its own time, and its reference names one submission. It then
+	// applies from the first use of that reference. See MayBeUnique.
+	Unique bool
 
 	// Linked lists all ids in a Linked event, sorted, including the subject's own. In an Unlinked
 	// event, the store uses the field to encode the unlink mode instead.
@@ -163,6 +166,11 @@ type Event struct {
 	// Both are set by the store or by FromStream.
 	Live    bool
 	MovedBy consent.Time
+	// Lead is how far the sender's time was ahead of the event's arrival, which OccurredAt holds
+	// instead. The store sets it, up to MaxClockSkew.
+	Lead consent.Time
+	// OfMinor marks an erasure that removed the birth date of a person under 18. The store sets it.
+	OfMinor bool
 
 	// Recorded is set only on events that the store reads or writes, and isn't encoded.
 	Recorded Recording

@@ -43,7 +43,7 @@ func (e *Event) ReplayableParts() []Event {
 }
 
 // IsReplayable reports whether replays of the event are detected by its evidence. A later event
-// with the same evidence and no explicit time is then a replay.
+// with the same evidence is then a replay if it has no explicit time, or is Unique.
 //
 // Blocking events, including invalid consents, are never replays, because backdating one could let
 // a consent override it.
@@ -54,8 +54,16 @@ func (e *Event) IsReplayable() bool {
 }
 
 // MayBeReplay reports whether the event could be a resent copy of an earlier one: it has no
-// explicit time, and IsReplayable is true.
-func (e *Event) MayBeReplay() bool { return e.LacksTime() && e.IsReplayable() }
+// explicit time or is Unique, and IsReplayable is true.
+func (e *Event) MayBeReplay() bool { return (e.LacksTime() || e.Unique) && e.IsReplayable() }
+
+// MayBeUnique reports whether the event is a consent, a confirmation or a revocation with a
+// reference and its own time. Such an event is Unique unless an importer made its reference up. The
+// end of a bounce never is, because it overrides nobody's choice.
+func (e *Event) MayBeUnique() bool {
+	hasOwnTime := e.OccurredAt != 0 && !e.LacksTime()
+	return hasOwnTime && e.Evidence.Reference != "" && e.IsReplayable() && e.Kind != Deliverable
+}
 
 // KindsToCompare returns the event kinds to look for among earlier events from e's source, to
 // decide whether e is a replay. It returns nil if replays of e don't matter, or are detected by

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules/event"
 )
 
@@ -198,20 +199,38 @@ func (p *Policy) Replacing(older *Policy) *Policy {
 	return &successor
 }
 
+// ReplacingAt is like Replacing, but also notes the time at which older was replaced, for Heirs.
+func (p *Policy) ReplacingAt(older *Policy, at consent.Time) *Policy {
+	if older == nil {
+		return p
+	}
+
+	successor := p.Replacing(older)
+	successor.declaredUntil = map[string]consent.Time{}
+	maps.Copy(successor.declaredUntil, older.declaredUntil)
+	for i := range older.Permissions {
+		successor.declaredUntil[older.Permissions[i].Name] = at
+	}
+	maps.Copy(successor.declaredUntil, p.declaredUntil) // from newer versions than older
+	return successor
+}
+
 // Heirs returns the declared permissions that an opt-out must name in addition to its scope.
 //
 // A channel may be renamed in two steps: one version adds the new name, and the next removes the
 // old one. That looks like the removal of a distinct channel, so Decide doesn't let the old name's
-// opt-outs cancel a consent. An opt-out that arrives after the removal can only come from an old
-// link, and applies to the purpose's remaining channels of the same kind.
+// opt-outs cancel a consent. An opt-out from after the removal can only come from an old link, and
+// applies to the purpose's remaining channels of the same kind. An earlier one meant only its own
+// channel, even if a sync resends it later.
 func (p *Policy) Heirs(optOut *event.Event, n *event.Names) (heirs []string) {
 	for i := range p.Permissions {
 		heir := &p.Permissions[i]
 		isNamed := func(former ScopeID) bool {
 			_, name := n.Name(former.ID)
 			isChannel := former.ID == former.PurposeID
-			return !isChannel && p.declaredTogether[[2]string{name, heir.Name}] &&
-				optOut.Covers(name)
+			followsRemoval := optOut.OccurredAt == 0 || optOut.OccurredAt >= p.declaredUntil[name]
+			return !isChannel && followsRemoval && optOut.Covers(name) &&
+				p.declaredTogether[[2]string{name, heir.Name}]
 		}
 		if slices.ContainsFunc(heir.Former, isNamed) && !optOut.Covers(heir.Name) {
 			heirs = append(heirs, heir.Name)

@@ -55,12 +55,16 @@ const (
 	// removing that key. They added the vendor keys "since" and "flexible_since". The fold and the
 	// record format are the same as in EighthRules.
 	NinthRules Rules = 8
+	// TenthRules correct a write's events while they apply it, and recognize a retry by a digest of
+	// its request. They added the event fields Unique, Lead and OfMinor. Events without these fields
+	// fold as before, so no record needs a refold.
+	TenthRules Rules = 9
 
 	// OldestRules is the version of the previous release. All replicas must support it, and this
 	// build never leads a cluster under an earlier one.
 	OldestRules = NinthRules
 	// NewestRules is the newest version that this build supports.
-	NewestRules = NinthRules
+	NewestRules = TenthRules
 )
 
 // The range of versions by which this build folds events into records.

@@ -94,6 +94,8 @@ const (
 	ChoiceProblem_CHOICE_PROBLEM_RETRACTED ChoiceProblem = 3
 	// The permission is allowed on a basis that an opt-out doesn't end, such as a contract.
 	ChoiceProblem_CHOICE_PROBLEM_OTHER_BASIS ChoiceProblem = 4
+	// The permission is still allowed, but the consent repeats a reference, and so isn't renewed.
+	ChoiceProblem_CHOICE_PROBLEM_NOT_RENEWED ChoiceProblem = 5
 )
 
 // Enum value maps for ChoiceProblem.
@@ -104,6 +106,7 @@ var (
 		2: "CHOICE_PROBLEM_LATER_CONSENT",
 		3: "CHOICE_PROBLEM_RETRACTED",
 		4: "CHOICE_PROBLEM_OTHER_BASIS",
+		5: "CHOICE_PROBLEM_NOT_RENEWED",
 	}
 	ChoiceProblem_value = map[string]int32{
 		"CHOICE_PROBLEM_UNSPECIFIED":   0,
@@ -111,6 +114,7 @@ var (
 		"CHOICE_PROBLEM_LATER_CONSENT": 2,
 		"CHOICE_PROBLEM_RETRACTED":     3,
 		"CHOICE_PROBLEM_OTHER_BASIS":   4,
+		"CHOICE_PROBLEM_NOT_RENEWED":   5,
 	}
 )
 
@@ -141,17 +145,25 @@ func (ChoiceProblem) EnumDescriptor() ([]byte, []int) {
 	return file_consent_v1_record_service_proto_rawDescGZIP(), []int{1}
 }
 
-// IgnoredCause says why a consent may be older than an opt-out.
+// IgnoredCause says why an event was ignored.
 type IgnoredCause int32
 
 const (
 	IgnoredCause_IGNORED_CAUSE_UNSPECIFIED IgnoredCause = 0
-	// A consent with the same reference precedes an opt-out or another blocking event. A new consent
-	// needs a new reference.
+	// The reference was already used before an opt-out or another blocking event. A new event needs a
+	// new reference.
 	IgnoredCause_IGNORED_CAUSE_ENDED_REFERENCE IgnoredCause = 1
-	// The consent has no time, and lacks a request id or a reference too, or repeats such a consent.
-	// Send its occurred_at.
+	// The event has no time, and so may be older than an opt-out or a sign-up. Send its occurred_at.
 	IgnoredCause_IGNORED_CAUSE_MISSING_TIME IgnoredCause = 2
+	// The consent repeats a reference, so it renews nothing: the first consent keeps its date, its
+	// notice and its terms. A renewal needs a new reference.
+	IgnoredCause_IGNORED_CAUSE_REUSED_REFERENCE IgnoredCause = 3
+	// The confirmation follows the end of its sign-up, or missed confirm_within. The person has to
+	// sign up again.
+	IgnoredCause_IGNORED_CAUSE_ENDED_SIGN_UP IgnoredCause = 4
+	// In a live import, the consent is dated less than ten seconds after an opt-out, which may be
+	// clock skew. If it is real, record it with WriteEvents.
+	IgnoredCause_IGNORED_CAUSE_CLOCK_SKEW IgnoredCause = 5
 )
 
 // Enum value maps for IgnoredCause.
@@ -160,11 +172,17 @@ var (
 		0: "IGNORED_CAUSE_UNSPECIFIED",
 		1: "IGNORED_CAUSE_ENDED_REFERENCE",
 		2: "IGNORED_CAUSE_MISSING_TIME",
+		3: "IGNORED_CAUSE_REUSED_REFERENCE",
+		4: "IGNORED_CAUSE_ENDED_SIGN_UP",
+		5: "IGNORED_CAUSE_CLOCK_SKEW",
 	}
 	IgnoredCause_value = map[string]int32{
-		"IGNORED_CAUSE_UNSPECIFIED":     0,
-		"IGNORED_CAUSE_ENDED_REFERENCE": 1,
-		"IGNORED_CAUSE_MISSING_TIME":    2,
+		"IGNORED_CAUSE_UNSPECIFIED":      0,
+		"IGNORED_CAUSE_ENDED_REFERENCE":  1,
+		"IGNORED_CAUSE_MISSING_TIME":     2,
+		"IGNORED_CAUSE_REUSED_REFERENCE": 3,
+		"IGNORED_CAUSE_ENDED_SIGN_UP":    4,
+		"IGNORED_CAUSE_CLOCK_SKEW":       5,
 	}
 )
 
@@ -405,7 +423,8 @@ type WriteEventsResponse struct {
 	// records such an event again, unless it is an erasure, is undated, or is part of a retry. If it
 	// is real, write it again with a new evidence.source.
 	StillRetracted []*StillRetracted `protobuf:"bytes,12,rep,name=still_retracted,json=stillRetracted,proto3" json:"still_retracted,omitempty"`
-	// Up to 100 consents that were recorded, but don't override an earlier opt-out.
+	// Up to 100 consents, renewals, confirmations and revocations that were ignored. An event that is
+	// resent unchanged isn't listed.
 	IgnoredConsents []*IgnoredConsent `protobuf:"bytes,13,rep,name=ignored_consents,json=ignoredConsents,proto3" json:"ignored_consents,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1142,8 +1161,8 @@ func (x *LaterConsent) GetGivenAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// IgnoredConsent is a consent that has no effect, because it may be older than an opt-out. It may
-// also be a confirmation or a revocation whose reference has ended. A revocation has no permission.
+// IgnoredConsent is a consent, a confirmation or a revocation that doesn't have the effect that its
+// sender expects. A revocation has no permission.
 type IgnoredConsent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The index of the event in the request or row. For a signal, it is the index in recorded.
@@ -1807,7 +1826,7 @@ type Import struct {
 	Number uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
 	// The rows come from a live system whose clocks may be skewed. An opt-out then overrides a
 	// recorded consent dated up to five minutes later, and a consent dated less than ten seconds
-	// after a recorded opt-out is rejected. Replays are treated as in WriteEvents.
+	// after a recorded opt-out is ignored, with an error for its row.
 	Live          bool `protobuf:"varint,4,opt,name=live,proto3" json:"live,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2062,13 +2081,13 @@ type ImportRowResult struct {
 	Row   uint64                 `protobuf:"varint,1,opt,name=row,proto3" json:"row,omitempty"`
 	// One effect per event in the row. Empty if status is set.
 	Effects []Effect `protobuf:"varint,2,rep,packed,name=effects,proto3,enum=consent.v1.Effect" json:"effects,omitempty"`
-	// Set if the row was rejected.
+	// Set if the row was rejected, or its consent was ignored.
 	Status *status.Status `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`
 	// As in WriteEventsResponse, but only a live import records such an event again. Empty if status
 	// is set.
 	StillRetracted []*StillRetracted `protobuf:"bytes,4,rep,name=still_retracted,json=stillRetracted,proto3" json:"still_retracted,omitempty"`
-	// As in WriteEventsResponse, but only in a live import. A file may have one reference for all of
-	// its rows, so its consents apply from their own times.
+	// As in WriteEventsResponse. A file's row that repeats a reference in vain also gets the status
+	// NO_EFFECT, unless it sets shared_reference.
 	IgnoredConsents []*IgnoredConsent `protobuf:"bytes,5,rep,name=ignored_consents,json=ignoredConsents,proto3" json:"ignored_consents,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -3882,17 +3901,21 @@ const file_consent_v1_record_service_proto_rawDesc = "" +
 	"\aWaitFor\x12\x18\n" +
 	"\x14WAIT_FOR_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12WAIT_FOR_COMMITTED\x10\x01\x12\x17\n" +
-	"\x13WAIT_FOR_EVERYWHERE\x10\x02*\xb0\x01\n" +
+	"\x13WAIT_FOR_EVERYWHERE\x10\x02*\xd0\x01\n" +
 	"\rChoiceProblem\x12\x1e\n" +
 	"\x1aCHOICE_PROBLEM_UNSPECIFIED\x10\x00\x12\x1f\n" +
 	"\x1bCHOICE_PROBLEM_STILL_DENIED\x10\x01\x12 \n" +
 	"\x1cCHOICE_PROBLEM_LATER_CONSENT\x10\x02\x12\x1c\n" +
 	"\x18CHOICE_PROBLEM_RETRACTED\x10\x03\x12\x1e\n" +
-	"\x1aCHOICE_PROBLEM_OTHER_BASIS\x10\x04*p\n" +
+	"\x1aCHOICE_PROBLEM_OTHER_BASIS\x10\x04\x12\x1e\n" +
+	"\x1aCHOICE_PROBLEM_NOT_RENEWED\x10\x05*\xd3\x01\n" +
 	"\fIgnoredCause\x12\x1d\n" +
 	"\x19IGNORED_CAUSE_UNSPECIFIED\x10\x00\x12!\n" +
 	"\x1dIGNORED_CAUSE_ENDED_REFERENCE\x10\x01\x12\x1e\n" +
-	"\x1aIGNORED_CAUSE_MISSING_TIME\x10\x02*\xcf\x01\n" +
+	"\x1aIGNORED_CAUSE_MISSING_TIME\x10\x02\x12\"\n" +
+	"\x1eIGNORED_CAUSE_REUSED_REFERENCE\x10\x03\x12\x1f\n" +
+	"\x1bIGNORED_CAUSE_ENDED_SIGN_UP\x10\x04\x12\x1c\n" +
+	"\x18IGNORED_CAUSE_CLOCK_SKEW\x10\x05*\xcf\x01\n" +
 	"\x0fPermissionState\x12 \n" +
 	"\x1cPERMISSION_STATE_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aPERMISSION_STATE_REQUESTED\x10\x01\x12\x1a\n" +

@@ -69,6 +69,7 @@ func replayOf(recorded *event.Event, p *policy.Permission) event.Event {
 	e := *recorded
 	e.Scope = event.Scope{Permissions: []string{p.Name}}
 	e.Recorded = event.Recording{}
+	e.Lead = 0
 	return e
 }
 
@@ -172,6 +173,10 @@ func (s *Statement) consent(p *policy.Permission, h *History) event.Event {
 	if h.isRetractedOrErased(&e) { // a different expiry would make it a new event
 		return e
 	}
+
+	// The history no longer shows whether an erasure has removed this string, but the store knows.
+	isKnown := s.firstKnownAt(h) != event.MaxTime
+	e.Unique = e.Unique || (e.MayBeUnique() && !isKnown && h.lastErasure() != 0)
 
 	// Set the expiry only if the permission can be based on consent. Otherwise the event is written
 	// only to override earlier opt-outs, and letting it expire would act as a new opt-out.

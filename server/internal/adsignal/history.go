@@ -51,17 +51,6 @@ func NewHistory(t *policy.Tenant, person backend.PersonEvents) *History {
 // erased.
 func (h *History) Contains(e *event.Event) bool { return contains(h.all, e) }
 
-// HasRenewed reports whether a renewal of opt-out e has arrived since the given time. After a
-// consent, the retry of a renewal yields a plain opt-out.
-func (h *History) HasRenewed(e *event.Event, since consent.Time) bool {
-	return slices.ContainsFunc(h.all, func(known event.Event) bool {
-		isSame := known.Kind == e.Kind && known.Objection == e.Objection &&
-			known.Evidence.Reference == e.Evidence.Reference &&
-			slices.Equal(known.Scope.Permissions, e.Scope.Permissions)
-		return isSame && known.Replaces != 0 && known.Recorded.At >= since
-	})
-}
-
 // filter selects the events of one id that Statement.Events needs. A regular visitor has thousands
 // of recorded choices, and only the latest of each kind matters.
 type filter struct {

@@ -25,7 +25,8 @@ func SubjectEvents(
 }
 
 // FileEvents is SubjectEvents for the row of an imported file. It accepts a stamped revocation
-// without a reference, because an exported history has the time at which that was first sent.
+// without a reference, because an exported history has the time at which that was first sent. It
+// also honors Evidence.shared_reference.
 func FileEvents(
 	list []*consentv1.Event, t *policy.Tenant, now consent.Time,
 ) ([]event.SubjectEvent, error) {
@@ -69,6 +70,10 @@ func subjectEvent(
 		ev.OccurredAt = 1
 		ev = ev.WithPlausibleTime()
 	}
+
+	// Only an importer can know that it has made a reference up.
+	isShared := isFile && sent.GetEvidence().GetSharedReference()
+	ev.Unique = ev.MayBeUnique() && !isShared
 
 	isExported := isFile && ev.Stamped && !ev.Undated
 	if ev.IsUnfoundedRevocation() && !isExported {

@@ -68,6 +68,7 @@ func (t *Table) appendConsent(
 ) []*consentv1.Event {
 	evidence := &t.layout.Evidence
 	at, reference := timestamppb.New(c.at), evidence.referenceOf(c)
+	isShared := reference != "" && c.proof == ""
 	var terms *consentv1.GrantTerms
 	if c.expires != 0 {
 		terms = &consentv1.GrantTerms{ExpiresAt: timestamppb.New(c.expires.Std())}
@@ -85,6 +86,8 @@ func (t *Table) appendConsent(
 			Source:        evidence.Source,
 			Reference:     reference,
 			NoticeVersion: evidence.NoticeVersion,
+
+			SharedReference: isShared,
 		},
 	})
 	if !t.layout.Confirmed {
@@ -102,7 +105,11 @@ func (t *Table) appendConsent(
 		OccurredAt: at,
 		Undated:    c.isUndated,
 		Scope:      t.scopeOf(confirmed),
-		Evidence:   &consentv1.Evidence{Source: evidence.Source, Reference: reference},
+		Evidence: &consentv1.Evidence{
+			Source:          evidence.Source,
+			Reference:       reference,
+			SharedReference: isShared,
+		},
 	})
 }
 

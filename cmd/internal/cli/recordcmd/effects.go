@@ -22,17 +22,8 @@ func reportEffects(ctx context.Context, c *cli.Context, w *recordWrite) {
 		return
 	}
 
-	hasEnded := func(ignored *consentv1.IgnoredConsent) bool {
-		return ignored.GetCause() == consentv1.IgnoredCause_IGNORED_CAUSE_ENDED_REFERENCE
-	}
-	if slices.ContainsFunc(w.reply.GetIgnoredConsents(), hasEnded) {
-		noun, advice := "consent", "the person has consented again"
-		if w.events[0].GetKind() != consentv1.EventKind_EVENT_KIND_GRANTED {
-			noun, advice = "event", "it is new"
-		}
-		c.Messagef("consentd: warning: the %s is ignored, because its --proof was already used "+
-			"before an opt-out or another blocking event. If %s, record it with a new --proof",
-			noun, advice)
+	if len(w.reply.GetIgnoredConsents()) > 0 {
+		reportIgnored(c, w.reply.GetIgnoredConsents())
 		return
 	}
 
@@ -70,6 +61,19 @@ func reportEffects(ctx context.Context, c *cli.Context, w *recordWrite) {
 		}
 		reported = append(reported, text)
 		c.Messagef("consentd: %s", text)
+	}
+}
+
+// reportIgnored prints the server's cause and remedy for the events that it has ignored.
+func reportIgnored(c *cli.Context, list []*consentv1.IgnoredConsent) {
+	var reported []string
+	for _, ignored := range list {
+		text := ignored.GetMessage()
+		if slices.Contains(reported, text) {
+			continue
+		}
+		reported = append(reported, text)
+		c.Messagef("consentd: %s (the reference is --proof, and the time is --at)", text)
 	}
 }
 

@@ -219,10 +219,16 @@ func recordSignal(
 		c.Messagef("consentd: nothing was written (--dry-run)")
 	}
 
-	if err := c.Print(out, out.table); err != nil || len(retracted) == 0 {
+	switch err := c.Print(out, out.table); {
+	case err != nil:
 		return err
+	case len(retracted) > 0:
+		return cli.SilentExit(cli.ExitUncovered)
+	case len(reply.GetIgnoredConsents()) > 0:
+		return cli.SilentExit(cli.ExitFailed)
+	default:
+		return nil
 	}
-	return cli.SilentExit(cli.ExitUncovered)
 }
 
 // withSubject fills the id into the command that the server advises for an unreadable string.

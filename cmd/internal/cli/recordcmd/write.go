@@ -134,7 +134,7 @@ func reportWrite(ctx context.Context, c *cli.Context, w *recordWrite) error {
 	warnUncovered(ctx, c, out.Uncovered, denies)
 
 	reportUnknown(c, w)
-	if len(w.reply.GetUnclearConfirmations()) > 0 {
+	if len(w.reply.GetUnclearConfirmations()) > 0 && len(w.reply.GetIgnoredConsents()) == 0 {
 		c.Messagef("consentd: this double opt-in confirmation may be a replay. Use --proof to " +
 			"identify the sign-up form, such as --proof forms/8812")
 	}
@@ -183,6 +183,9 @@ func reportWrite(ctx context.Context, c *cli.Context, w *recordWrite) error {
 	missesPolicy := w.isUncovered() && (denies || w.flags.strict)
 	if isStillRetracted || missesPolicy {
 		return cli.SilentExit(cli.ExitUncovered)
+	}
+	if len(w.reply.GetIgnoredConsents()) > 0 {
+		return cli.SilentExit(cli.ExitFailed)
 	}
 	return nil
 }

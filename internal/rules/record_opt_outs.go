@@ -6,12 +6,8 @@ import (
 	"github.com/consentd/consentd/internal/rules/policy"
 )
 
-// This file answers the questions with which the server recognizes a replay before it writes it.
-// Anna consents on Monday, and opts out on Tuesday. On Wednesday the CRM resends her consent with
-// the time of the row's last change. The fold trusts an explicit time, so the server sets Stamped.
-//
-// The fold then treats the event like any other without an explicit time. Nothing here is part of
-// a rules version, so stored events keep their meaning.
+// This file answers the questions with which the store corrects an event before it folds it.
+// Replicas store the corrected event, so these results can change only with a new rules version.
 
 // BlockedAt returns the time of the latest blocking event that a later consent to p may override,
 // or zero. It includes the events under p's former names.
@@ -24,45 +20,47 @@ func (r Record) BlockedAt(p *policy.Permission, names *event.Names) consent.Time
 	return at
 }
 
-// WithLinked returns the record with the blocking events and the references of another id, which a
-// write is about to link with it.
-func (r Record) WithLinked(other Record, t *policy.Tenant) Record {
-	return r.WithDenialsOf(other, t).withSubmissionsOf(other)
-}
-
 // LastErasure returns the time of the latest erasure under this id or a linked one, or zero.
 func (r Record) LastErasure() consent.Time { return max(r.ErasedAt(), r.subjectTime(otherErased)) }
 
+// HasStandingOptOut reports whether the record has an opt-out of p that no consent has overridden.
+func (r Record) HasStandingOptOut(p *policy.Permission) bool {
+	var facts factSet
+	facts.read(r, r.facts(), p)
+	optedOutAt := max(facts.latestDenial(p), facts.mark(MarkWithdrawn), facts.at(factErased))
+
+	for i, end := r.grantsOf(p.ID); i < end; i++ {
+		if r.grant(i).overrides(optedOutAt, p) && !r.isUndatedGrant(i) {
+			return false
+		}
+	}
+	return optedOutAt != 0
+}
+
+// isUndatedGrant reports whether the actual time of grant i is unknown.
+func (r Record) isUndatedGrant(i int) bool {
+	permission := r.grant(i).permission
+	first, _ := r.grantsOf(permission)
+	return grantNotes(r.fact(factUndated, permission)).of(i - first).undated
+}
+
 // MayHaveSubmitted reports whether a consent with the reference may have been given at or before
-// until.
-//
-// It may rarely be true of a new reference, because the record keeps only short hashes of the
-// latest references. Such a consent still applies from its own time when it is Stamped, because
-// the fold finds no original in the history.
+// until. It may be true of a new reference, because the record keeps only short hashes of the
+// latest references.
 func (r Record) MayHaveSubmitted(
 	permission event.NameID, reference string, until consent.Time,
 ) bool {
-	if reference == "" || until == 0 {
-		return false
-	}
 	isFull := len(r.submissionTimes()) >= maxSubmissions
-	return isFull || r.SubmittedAt(permission, reference, until) != 0
+	return isFull || r.submittedAt(permission, reference, until) != 0
 }
 
-// SubmittedAt returns the time, up to until, of a consent whose reference has the same hash, or
+// submittedAt returns the time, up to until, of a consent whose reference has the same hash, or
 // zero.
-func (r Record) SubmittedAt(
+func (r Record) submittedAt(
 	permission event.NameID, reference string, until consent.Time,
 ) consent.Time {
 	at, _ := r.findOriginal(permission, hashOfText(reference), until)
 	return at
-}
-
-// HasConsentSince reports whether the record has a consent to the permission that was given at or
-// after since. The consent may be expired or unconfirmed.
-func (r Record) HasConsentSince(permission event.NameID, since consent.Time) bool {
-	first, end := r.grantsOf(permission)
-	return first < end && r.grant(end-1).at >= since
 }
 
 // PrecedesErasure reports whether e has no explicit time, and would begin a contract with a sale

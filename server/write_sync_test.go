@@ -19,6 +19,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
@@ -202,9 +203,21 @@ func (s *syncTarget) endedReferences(t *testing.T) {
 			wantIgnored(t, streamed.GetIgnoredConsents(), endedReference)
 			s.want(t, name, "ads", false)
 
-			// The original is merely overridden, and a file may have one reference for all rows.
+			// A file's importer may read only the row's status.
+			row := s.importRow(t, false, yesOn(name, "forms/1", 15))
+			wantIgnored(t, row.GetIgnoredConsents(), endedReference)
+			wantError(t, status.ErrorProto(row.GetStatus()), codes.FailedPrecondition, "NO_EFFECT")
+
+			// The original is merely overridden, and only a file may share a reference.
 			wantIgnored(t, s.writeEach(t, yesOn(name, "forms/1", 90)).GetIgnoredConsents())
-			wantIgnored(t, s.importRow(t, false, yesOn(name, "forms/1", 10)).GetIgnoredConsents())
+			shared := yesOn(name, "forms/1", 12)
+			shared.Evidence.SharedReference = true
+			wantIgnored(t, s.writeEach(t, shared).GetIgnoredConsents(), endedReference)
+			wantIgnored(t, s.importRow(t, true, shared).GetIgnoredConsents(), endedReference)
+			s.want(t, name, "ads", false)
+
+			shared.OccurredAt = ago(10 * syncDay)
+			wantIgnored(t, s.importRow(t, false, shared).GetIgnoredConsents())
 			s.want(t, name, "ads", true)
 		})
 	}
@@ -478,6 +491,8 @@ func (s *syncTarget) retries(t *testing.T) {
 	first := s.send(t, request).GetRevision()
 	s.writeEach(t, withdrawalOn("olga", 0))
 	wantRetry(request, first)
+	s.writeEach(t, noOn("nina", consentv1.EventKind_EVENT_KIND_ERASED, 0))
+	wantRetry(request, first)
 
 	request.Events[1].Evidence.Source = "crm"
 	_, err := s.next().records.WriteEvents(background(t), request)
@@ -491,14 +506,13 @@ func (s *syncTarget) retries(t *testing.T) {
 	s.retractLast(t, "paul")
 	wantRetry(request, first)
 
-	// The last release writes events as they are sent.
-	request = withRequestID(0, yesOn("nina", "forms/1", 2), yesOn("quinn", "forms/1", 0),
-		occurred(withdrawalOn("rosa", 0), testtcf.Day(time.Now()).Add(-syncDay)))
-	wantRetry(request, writeAsSent(background(t), t, s.replicas[0], request))
+	// The first attempt went through a replica of the last release.
+	request = withRequestID(0, yesOn("quinn", "forms/1", 2), withdrawalOn("rosa", 1))
+	wantRetry(request, writeForLastRelease(background(t), t, s.replicas[0], request))
 }
 
-// writeAsSent commits a request without corrections or amendments, and returns its revision.
-func writeAsSent(
+// writeForLastRelease commits a request without a digest or marks, and returns its revision.
+func writeForLastRelease(
 	ctx context.Context, t *testing.T, r *replica, request *consentv1.WriteEventsRequest,
 ) string {
 	t.Helper()
@@ -506,6 +520,10 @@ func writeAsSent(
 	tenant := view.Tenants[defaultTenant]
 	sent := must[[]event.SubjectEvent](t)(
 		convert.SubjectEvents(request.GetEvents(), tenant, consent.TimeOf(time.Now())))
+
+	for i := range sent {
+		sent[i].Event.Unique = false
+	}
 
 	id := backend.RequestID(uuid.MustParse(request.GetRequestId()))
 	write := backend.Write{Tenant: defaultTenant, RequestID: id, Events: sent}

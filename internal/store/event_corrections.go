@@ -1,0 +1,347 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
+)
+
+// Some events can be read correctly only in the light of the person's record. For example, a consent
+// without a time may have waited in a retry loop while the person opted out. This file corrects such
+// events while their write is applied, where every earlier write is visible. A server that read the
+// record before it proposed the write would miss a concurrent opt-out.
+//
+// The corrected event is stored, so a later change of these rules leaves its meaning alone.
+
+// correction is a change to an event that depends on the person's record.
+type correction struct {
+	at        consent.Time // the event's new time, or zero
+	isUndated bool         // the event may precede an opt-out, and so must not override one
+	isShared  bool         // the event applies from its own time, although it repeats a reference
+	isDropped bool         // the event isn't written at all
+}
+
+// applyTo changes the event.
+func (c correction) applyTo(ev *event.Event) {
+	if c.at != 0 {
+		ev.Stamped = ev.Stamped || (ev.OccurredAt == 0 && !ev.IsDenial())
+		ev.OccurredAt = c.at
+		ev.MovedBy = 0
+	}
+	if c.isUndated {
+		ev.Undated, ev.Stamped = true, false
+	}
+	if c.isUndated || c.isShared {
+		ev.Unique = false
+	}
+}
+
+// correctsEvents reports whether the write's events are corrected. An event that a restore carries
+// over was corrected when it was first written.
+func (w *eventWriter) correctsEvents() bool {
+	return w.write.original == nil && !w.txn.isLastRelease()
+}
+
+// noteCorrection reports a correction to the write's caller, if it has asked for that.
+func (w *eventWriter) noteCorrection(f *eventFold, c correction) {
+	if w.write.corrections != nil {
+		w.write.corrections[f.position] = c
+	}
+}
+
+// correct corrects an event that has no store-assigned time yet.
+func (w *eventWriter) correct(f *eventFold, s *pendingSubject) (c correction) {
+	isNewID := len(s.record) == 0 && s.links == nil
+	if isNewID || !w.correctsEvents() {
+		return c
+	}
+
+	ev := f.event()
+	corrector := eventCorrector{txn: w.txn, tenant: &w.tenant, key: f.key, subject: s, event: ev}
+	switch {
+	case ev.IsOptOut():
+		c.at = corrector.firstArrivalOfOptOut()
+	case ev.IsDenial(), ev.Undated, w.tenant.Policy == nil:
+	case ev.Kind == event.Granted:
+		c = corrector.correctConsent(w.write.Request)
+	case ev.Kind == event.Confirmed:
+		c.isShared = corrector.correctsUndoneImport()
+	case ev.Kind == event.AttributesSet:
+		// The fold takes no undated event for a new order.
+		c.isUndated = s.record.PrecedesErasure(ev)
+	}
+
+	c.applyTo(ev)
+	w.noteCorrection(f, c)
+	return c
+}
+
+// annotate adds to a dated event what later writes and folds can't find out anymore.
+func (w *eventWriter) annotate(f *eventFold, s *pendingSubject, c correction) {
+	ev := f.event()
+	if ev.Kind == event.Erased && !w.txn.isLastRelease() {
+		ev.OfMinor = ev.OfMinor || s.record.IsMinorAt(w.txn.now)
+	}
+
+	lead := f.sentAt - ev.OccurredAt
+	hasFastClock := lead > 0 && lead <= event.MaxClockSkew && c.at == 0
+	if hasFastClock && w.correctsEvents() && (ev.IsOptOut() || ev.MayAllow()) {
+		ev.Lead = lead
+	}
+}
+
+// eventCorrector compares one event with the records and histories of its person.
+type eventCorrector struct {
+	txn     *entryTxn
+	tenant  *policy.Tenant
+	key     Key
+	subject *pendingSubject
+	event   *event.Event
+
+	merged rules.Record // see person
+}
+
+// person returns the subject's record with the blocking events of its current and former links.
+func (c *eventCorrector) person() rules.Record {
+	s := c.subject
+	if s.links == nil {
+		return s.record
+	}
+
+	// Only the published record has the opt-outs of former links.
+	if c.merged == nil {
+		c.merged = s.record.WithDenialsOf(s.before, c.tenant)
+		for _, other := range othersInGroup(c.txn, s) {
+			c.merged = c.merged.WithDenialsOf(other.record, c.tenant)
+		}
+	}
+	return c.merged
+}
+
+// ids returns the subject and its current links.
+func (c *eventCorrector) ids() []Key {
+	keys := []Key{c.key}
+	for i := range othersInGroup(c.txn, c.subject) {
+		keys = append(keys, c.subject.links.others[i].Key)
+	}
+	return keys
+}
+
+// permissions returns the event's permissions, unless the policy has just lost them.
+func (c *eventCorrector) permissions() (declared []*policy.Permission) {
+	for _, name := range c.event.Scope.Permissions {
+		if p := c.tenant.Policy.Permission(name); p != nil {
+			declared = append(declared, p)
+		}
+	}
+	return declared
+}
+
+// correctConsent keeps a consent that may be older than an opt-out from overriding it.
+func (c *eventCorrector) correctConsent(request Request) (fix correction) {
+	ev, names := c.event, c.tenant.Names
+	lacksTime := ev.OccurredAt == 0 && request.IsUntimed
+	isUnidentified := ev.Evidence.Reference == "" && (ev.OccurredAt == 0 || ev.Stamped)
+
+	for _, p := range c.permissions() {
+		fix.at = earliest(fix.at, c.firstUseUnderFormerName(p))
+		if !(lacksTime || isUnidentified) || !c.person().HasStandingOptOut(p) {
+			continue
+		}
+
+		// The fold ignores a consent with neither a time nor a reference by itself.
+		fix.isUndated = fix.isUndated || !isUnidentified
+
+		// But the fold doesn't know former names, so only the order of the times can deny.
+		blockedAt := c.person().BlockedAt(p, names)
+		if blockedAt > c.person().BlockedAt(&policy.Permission{ID: p.ID}, names) {
+			fix.at = earliest(fix.at, blockedAt)
+		}
+	}
+
+	// The systems behind a stream have different clocks.
+	if request.IsLive && rules.MayPrecedeOptOut(*ev, c.person(), names) {
+		fix.isUndated = true
+	}
+	fix.isShared = fix == correction{} && c.correctsUndoneImport()
+	return fix
+}
+
+// firstUseUnderFormerName returns the time of an earlier consent with the event's reference under a
+// former name of p, or zero. The fold compares references only within one name.
+func (c *eventCorrector) firstUseUnderFormerName(p *policy.Permission) (first consent.Time) {
+	ev := c.event
+	until := ev.Clamped(event.MaxTime).OccurredAt - 1
+	mayBeReplay := ev.Evidence.Reference != "" && (ev.OccurredAt == 0 || ev.MayBeReplay())
+	if !mayBeReplay {
+		return 0
+	}
+
+	for _, former := range p.Former {
+		_, name := c.tenant.Names.Name(former.ID)
+		part := *ev
+		part.Scope.Permissions = []string{name}
+
+		for _, key := range c.ids() {
+			s := c.txn.subject(key)
+			if s.record.MayHaveSubmitted(former.ID, ev.Evidence.Reference, until) {
+				removedAt := c.txn.erasedAt(key, s)(rules.LookupKeyOf(&part))
+				first = earliest(first, earliest(removedAt, c.firstUse(key, &part)))
+			}
+		}
+	}
+
+	if first > until {
+		return 0
+	}
+	return first
+}
+
+// firstUse returns the time of an id's first stored event that part repeats, or zero.
+func (c *eventCorrector) firstUse(key Key, part *event.Event) (first consent.Time) {
+	stored := c.txn.eventsWith(key, []string{part.Evidence.Reference})
+	for _, known := range withChanges(stored, c.txn.subject(key).changes) {
+		if rules.IsReplayOf(part, known.event) {
+			first = earliest(first, known.at)
+		}
+	}
+	return first
+}
+
+// correctsUndoneImport reports whether the event takes the place of one whose import was undone, for
+// example because its times were misread. After an opt-out, the event remains a replay.
+func (c *eventCorrector) correctsUndoneImport() bool {
+	if !c.event.Unique || len(c.event.Scope.Permissions) == 0 {
+		return false
+	}
+
+	storedTime := c.txn.erasedAt(c.key, c.subject)
+	for _, part := range c.event.SplitByPermission() {
+		undoneAt := storedTime(rules.LookupKeyOf(&part).UndoneKey())
+		p := c.tenant.Policy.Permission(part.FirstPermission())
+		if undoneAt == 0 || undoneAt >= part.OccurredAt || p == nil {
+			return false
+		}
+
+		isBlocked := c.person().BlockedAt(p, c.tenant.Names) >= undoneAt
+		if isBlocked || c.firstUse(c.key, &part) != 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// firstArrivalOfOptOut returns the time for an opt-out from a fast clock that is resent, or zero.
+//
+// Anna's phone is six seconds ahead. She opts out, and consents again two seconds later. Both events
+// are dated on arrival. When a sync resends the opt-out with the phone's time, it would cancel the
+// consent. So it gets the time of its first copy, provided that everything that she has allowed
+// since is later by the sender's times too.
+func (c *eventCorrector) firstArrivalOfOptOut() (first consent.Time) {
+	ev := c.event
+	sentAt := ev.SentAt()
+	if ev.OccurredAt == 0 || ev.Undated || ev.Kind == event.Erased {
+		return 0
+	}
+
+	// Only events from shortly before the sender's time can have been moved back from it.
+	from := max(sentAt-event.MaxClockSkew, event.MinTime)
+	if c.subject.record.Newest() < from {
+		return 0
+	}
+	recent := c.eventsBetween(c.key, from, sentAt)
+	for _, known := range recent {
+		if known.IsOptOut() && known.Lead != 0 && known.OccurredAt+known.Lead == sentAt {
+			first = max(first, known.OccurredAt)
+		}
+	}
+	if first == 0 {
+		return 0
+	}
+
+	for _, key := range c.ids()[1:] {
+		recent = append(recent, c.eventsBetween(key, first, sentAt)...)
+	}
+	allowedSince := slices.DeleteFunc(recent, func(e *event.Event) bool {
+		return e.OccurredAt <= first || !e.MayAllow()
+	})
+	isOlder := func(e *event.Event) bool { return e.OccurredAt+e.Lead <= sentAt }
+	if len(allowedSince) == 0 || slices.ContainsFunc(allowedSince, isOlder) {
+		return 0
+	}
+	return first
+}
+
+// eventsBetween returns an id's events in a time range, including the entry's.
+func (c *eventCorrector) eventsBetween(key Key, from, until consent.Time) (events []*event.Event) {
+	anyKind := func(event.Kind) bool { return true }
+	c.txn.eachEventAfterChanges(key, from, anyKind, func(stored *storedEvent) bool {
+		if stored.at <= until {
+			events = append(events, stored.event)
+		}
+		return stored.at <= until
+	})
+	return events
+}
+
+// isUntimedCopy reports whether the event at position is a consent without its own time that was
+// copied from a mangled id, such as 16.0, to the intended one, 16.
+func (w *WriteCommand) isUntimedCopy(position int) bool {
+	ev := &w.Events[position].Event
+	isConsent := ev.Kind == event.Granted && !ev.IsDenial()
+	isCopy := position >= len(w.Events)-w.Request.Copies
+	return isCopy && isConsent && (ev.OccurredAt == 0 || ev.Stamped)
+}
+
+// isSuspectCopy reports whether the event must not be written. A shop resends Anna's consent under
+// 16.0 every night, and she has opted out under 16. The history of 16 may lack the original, so the
+// copy would look new.
+func (w *eventWriter) isSuspectCopy(f *eventFold, s *pendingSubject) bool {
+	return w.write.isUntimedCopy(f.position) && (s.record.HasOptOut() || s.before.HasOptOut())
+}
+
+// retractionTargetsOf returns the targets of a history's effective retractions. A retraction
+// outlasts its target, for example if the target's import is undone.
+func retractionTargetsOf(history []event.Event) (targets retractionTargets) {
+	for i, retractedBy := range rules.Retractions(history) {
+		if history[i].Kind == event.Retracted && retractedBy < 0 {
+			if targets == nil {
+				targets = retractionTargets{}
+			}
+			targets[history[i].Retraction.Of] = true
+		}
+	}
+	return targets
+}
+
+// renewIfRetracted moves a blocking event that equals a retracted one by a millisecond, and reports
+// whether it did. Anna's real opt-out may have been retracted along with the wrong ones, and resending
+// it must deny.
+//
+// An erasure stays retracted, because it couldn't be undone again. So do undated events and the rows
+// of a file, because importing a list again must not undo a repair.
+func (w *eventWriter) renewIfRetracted(f *eventFold, retracted retractionTargets) bool {
+	ev := f.event()
+	isFile := w.write.Import && !w.write.Request.IsLive
+	mayRenew := ev.IsSafeToRetry() && !ev.Undated && !isFile && w.correctsEvents()
+	if !mayRenew || !retracted.has(ev) {
+		return false
+	}
+
+	// The date must stay the same, because it orders the refusal in a TC string.
+	const day = 24 * 60 * 60 * second
+	step := consent.Time(1)
+	if endsDay := ev.OccurredAt%day >= day-second; endsDay {
+		step = -1
+	}
+
+	ev.Replaces = 0
+	for retracted.has(ev) {
+		ev.OccurredAt += step
+	}
+	w.noteCorrection(f, correction{at: ev.OccurredAt})
+	return true
+}
