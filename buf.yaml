@@ -27,9 +27,3 @@ breaking:
   # tools/verify.sh compares images, so these paths are relative to a module.
   ignore:
     - google
-  ignore_only:
-    # StreamCheckResponse lost its oneof in 0.13.0, which is compatible on the wire. Delete this once that is the last release.
-    FIELD_SAME_ONEOF:
-      - consent/v1/permission_service.proto
-    ONEOF_NO_DELETE:
-      - consent/v1/permission_service.proto

@@ -172,7 +172,7 @@ func wantApplicationAhead(t *testing.T, application *client.Client) {
 	}
 }
 
-// A sidecar of the last release doesn't know the state, but stops for the replica's report.
+// A sidecar of the last release fails its checks if it is ahead of a replica of this release.
 func TestReleasedSidecarAheadFailsClosed(t *testing.T) {
 	testrace.Skip(t)
 	testlong.SkipUnlessFull(t)

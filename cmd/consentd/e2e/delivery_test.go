@@ -7,9 +7,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
-	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
@@ -267,48 +265,6 @@ func testReadsOwnFailedWrites(t *testing.T, d *drivenClient) {
 		t.Error("check after a rejected write requires no new revision, want that of its opt-out")
 	}
 	wantAnswer(t, d.checker, "quinn", "stats", "WITHDRAWN")
-}
-
-// TestDeliveryThroughLastRelease sends a form to servers that lack RecordForm.
-func TestDeliveryThroughLastRelease(t *testing.T) {
-	testlong.SkipUnlessFull(t)
-	t.Parallel()
-	oldHTTP, newHTTP := testnet.FreeAddress(t), testnet.FreeAddress(t)
-	replica := clitest.LastRelease.Replica(t, t.TempDir())
-	oldSidecar := clitest.LastRelease.Sidecar(t, replica.Addr, "--http-listen", oldHTTP)
-	newSidecar := clitest.Plain.Sidecar(t, replica.Addr, "--http-listen", newHTTP)
-
-	for _, language := range drivenLanguages {
-		t.Run(language, func(t *testing.T) {
-			t.Parallel()
-			d := newDrivenClient(t, language)
-			upgraded := [2]string{d.grpc, d.http}
-			d.store(t, "anna", "ads=false", "stats=true")
-
-			for _, sidecar := range [][2]string{
-				{oldSidecar.Addr, oldHTTP}, {newSidecar.Addr, newHTTP},
-			} {
-				d.grpc, d.http = sidecar[0], sidecar[1]
-				d.connect(t, formsToken)
-				before := d.log(t)
-				for range 2 {
-					if writes := d.pass(t); len(writes) == 0 || len(d.rows) != 1 {
-						t.Fatalf("pass left %d rows after %q, want 1 after a form",
-							len(d.rows), writes)
-					}
-				}
-				logged := strings.TrimPrefix(d.log(t), before)
-				if !strings.Contains(logged, "upgrade") {
-					t.Errorf("pass logged %q, want the advice to upgrade", logged)
-				}
-			}
-
-			d.grpc, d.http = upgraded[0], upgraded[1]
-			d.connect(t, formsToken)
-			d.wantPass(t, 0, "anna ads=false stats=true")
-			wantAnswer(t, d.checker, "anna", "ads", "REFUSED")
-		})
-	}
 }
 
 func testSwappedArguments(t *testing.T, d *drivenClient) {

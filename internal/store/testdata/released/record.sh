@@ -10,9 +10,9 @@
 #
 # Release 216d0fa3 writes the data of the first to fifth rules, 3b83cd23 the data of the sixth, and
 # 3ba410aa the data of the seventh. Each release records the hashes of its own rules: 3ba410aa the
-# eighth, and 28c8488a the ninth, which 7b8b8713, 8183d46b, 147b2e37, 53c03285 and ac8d4abd share.
+# eighth, and 28c8488a the ninth, which all releases up to ff4606dd share.
 #
-# These releases have other import paths than today's tree, so the script builds the package
+# The recording releases have other import paths than today's tree, so the script builds the package
 # randomlog of ac8d4abd in each of them. Today's randomlog must generate the same logs. A later
 # release with new rules records its hashes with internal/test/randomlog/record.
 #

@@ -1,6 +1,6 @@
 // Replay applies logs with the store of the last release, and prints the hash of each final state.
 // It reads the logs from standard input. TestSameStateAsLastRelease builds it in the sources of
-// that release, whose import paths it has.
+// that release, so it uses that release's API.
 package main
 
 import (
@@ -10,7 +10,7 @@ import (
 	"log/slog"
 	"os"
 
-	"github.com/consentd/consentd/store"
+	"github.com/consentd/consentd/internal/store"
 )
 
 func main() {

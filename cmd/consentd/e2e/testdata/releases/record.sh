@@ -36,7 +36,7 @@ shopt -s inherit_errexit
 export LC_ALL=C
 
 releases=(dedfb0e 2dcdb85 d1179e6f ea9690f1 216d0fa3 3b83cd23 3ba410aa 28c8488a 7b8b8713 8183d46b
-	147b2e37 53c03285 ac8d4abd)
+	147b2e37 53c03285 ac8d4abd ff4606dd)
 
 here=$(cd "$(dirname "$0")" && pwd)
 work=$(mktemp -d)
