@@ -10,13 +10,9 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/subjectid"
-	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/api/checkcore"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
-
-var errNoDeletions = apierrors.WithText(consent.ErrUpgrade,
-	"the server is too old to say which data to delete: upgrade the replicas and sidecars")
 
 // DeletionQuestion selects the data that CheckDeletion decides about.
 type DeletionQuestion struct {
@@ -51,7 +47,7 @@ func (d Deletion) Covers(createdAt time.Time) bool {
 // "undefined" are skipped, because they would connect strangers.
 //
 // Requests are retried as in CheckSegment. An error ends the sequence, and comes with the zero
-// Deletion. It is consent.ErrUpgrade if a replica or sidecar is too old for this call.
+// Deletion.
 func (c *Client) CheckDeletion(
 	ctx context.Context, q DeletionQuestion, customers iter.Seq2[string, []string],
 ) iter.Seq2[Deletion, error] {
@@ -114,8 +110,6 @@ func (c *Client) askDeletions(
 		return err
 	})
 	switch {
-	case isAny(err, ErrUnimplemented):
-		return nil, asError(errNoDeletions)
 	case err != nil:
 		return nil, err
 	case len(response.GetDeletions()) != len(r.GetOwners()),

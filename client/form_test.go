@@ -436,36 +436,19 @@ func TestFailedWritesAreRead(t *testing.T) {
 	}
 }
 
-func TestRecordFormAtOlderServer(t *testing.T) {
+// A server without the RPC has recorded nothing, so the caller and the outbox must keep the form.
+func TestRecordFormUnimplemented(t *testing.T) {
 	t.Parallel()
-	older := fakeServer(t, func(s *grpc.Server) {
+	c := dial(t, fakeServer(t, func(s *grpc.Server) {
 		consentv1.RegisterRecordServiceServer(s, consentv1.UnimplementedRecordServiceServer{})
-	})
-	form := formAt("42", 0, map[string]bool{"ads": false})
+	}), quietly)
 
-	c := dial(t, older, quietly)
-	err := c.RecordForm(t.Context(), form)
-	wantFormError(t, err, "upgrade", false, true)
-	if !errors.Is(err, consent.ErrUpgrade) || errors.Is(err, consent.ErrOutcomeUnknown) {
-		t.Errorf("RecordForm() = %v, want ErrUpgrade with a known outcome", err)
-	}
+	err := c.RecordForm(t.Context(), formAt("42", 0, map[string]bool{"ads": false}))
+	wantFormError(t, err, "not implemented", false, true)
+
 	row := StoredForm{ID: 1, Subject: "42", Text: `{"choices": {"ads": false}}`, Millis: 1}
 	if done := c.DeliverForms(t.Context(), []StoredForm{row}); len(done) > 0 {
 		t.Errorf("DeliverForms() = %v, want no row", done)
-	}
-
-	upgraded := formFixture(t).serve(t, "127.0.0.1:0").address
-	c = dial(t, older, WithFallback(upgraded), WithTenant("forms"), quietly)
-	awaitNil(t, func() error {
-		if !slices.ContainsFunc(c.servers().replicas, func(r *replica) bool {
-			return r.order > 0 && r.health.State().IsRoutable()
-		}) {
-			return ErrUnreachable
-		}
-		return nil
-	})
-	if err := c.RecordForm(t.Context(), form); err != nil {
-		t.Errorf("RecordForm() with an upgraded fallback = %v, want nil", err)
 	}
 }
 

@@ -84,12 +84,7 @@ async function recordForm(writer, subject, choices, form) {
       problems.length > 0 && problems.every((problem) => optOutProblems.has(problem));
     if (error.reason === 'NO_EFFECT' && isFinal && areConsentsInEffect) return;
 
-    let cause = evidenceError && isFinal ? evidenceError : error;
-    if (error.reason === 'UNKNOWN_PATH') {
-      cause = new ConsentdError('the server has no /v1/forms: upgrade the sidecar and the ' +
-        'replicas to 0.13.0 or later, or correct the URL', error.reason);
-    }
-
+    const cause = evidenceError && isFinal ? evidenceError : error;
     const optOutsRecorded = outcome.opt_outs_recorded === true || !hasNo;
     throw formError(cause, hasNo, { optOutsRecorded, mustRetry: !isFinal });
   }

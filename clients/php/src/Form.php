@@ -79,12 +79,6 @@ final class Form
             }
 
             $cause = $isFinal ? $this->evidenceError ?? $error : $error;
-            if ($error->reason === 'UNKNOWN_PATH') {
-                $message = 'the server has no /v1/forms: upgrade the sidecar and the replicas to '
-                    . '0.13.0 or later, or correct the URL';
-                $cause = new ConsentdError($message, $error->reason, $error->getCode());
-            }
-
             $isRecorded = ($error->outcome['opt_outs_recorded'] ?? false) === true || !$this->hasNo;
             throw $this->failure($cause, $isRecorded, mustRetry: !$isFinal);
         }

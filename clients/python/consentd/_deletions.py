@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, TypeVar
 from ._client import Client, check_seconds, to_json
 from ._ids import (
     check_not_text, float_limit_of, is_nobody, is_table, table_error, usable_id, values_of)
-from ._replies import ConsentdError, parse
+from ._replies import parse
 
 _MAX_IDS, _MAX_ALIASES = 10_000, 1000  # the server's limits per request, and per owner
 _UNREADABLE = "?" * 257  # too long for an id, so the server doesn't answer for the person
@@ -73,14 +73,7 @@ async def deletions(
             return [answer for _, answer in zip(items, read(parse(reply)), strict=True)]
 
         message = to_json(question | {field: items})
-        try:
-            return await client._call("/v1/checks:deletion", message, read_all, timeout)
-        except ConsentdError as error:
-            if error.reason != "UNKNOWN_PATH":
-                raise
-            raise ConsentdError(
-                "the server has no /v1/checks:deletion: upgrade the sidecar and the replicas to "
-                "0.13.0 or later, or correct the URL", error.reason) from error
+        return await client._call("/v1/checks:deletion", message, read_all, timeout)
 
     id_limit, login_limit = float_limit_of(ids), float_limit_of(logins)
     subjects = {value: _text_of(value, id_limit) for value in values_of(ids)}

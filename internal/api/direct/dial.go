@@ -15,8 +15,6 @@ const (
 	// preface is sent at the start of a direct connection. Its first byte distinguishes it from
 	// HTTP/2 and TLS.
 	preface = "consentd direct 1\n"
-	// listsHeader is returned with the key. Without it, the SDK of 0.12.0 sends lists over gRPC.
-	listsHeader = "consentd-direct-lists"
 	// listsPreface starts a connection for lists. It is as long as preface.
 	listsPreface = "consentd direct L\n"
 	// keyBytes is the length of a key, which is 128 random bits in hexadecimal.

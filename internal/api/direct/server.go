@@ -52,8 +52,7 @@ func (s *Server) Intercept(next grpc.StreamServerInterceptor) grpc.StreamServerI
 			defer s.streams.Delete(key)
 
 			// Send the headers now, because a client that only filters lists never sends a check.
-			offer := metadata.Pairs(header, key, listsHeader, "1")
-			_ = stream.SendHeader(offer) // an error surfaces on the first read
+			_ = stream.SendHeader(metadata.Pairs(header, key)) // an error surfaces on the first read
 		}
 		return next(service, stream, info, handler)
 	}

@@ -56,23 +56,19 @@ func (r *fileRetraction) measureLongHistories(ctx context.Context, targets []*ta
 	})
 }
 
-// measuredReads returns the readsPerEvent that lets a write have as many of an id's retractions as
-// the server has accepted. The attempts grow in steps, because a server of 0.12.0 would time out
-// before it rejects a much larger one.
+// measuredReads returns the readsPerEvent that lets a write be full of an id's retractions, if the
+// server accepts such a write. Otherwise it returns the previous estimate.
 func (r *fileRetraction) measuredReads(ctx context.Context, t *target) int {
-	const growth = 8
-	wanted := min(len(t.events), maxWriteEvents)
-
-	accepted := t.readsPerEvent
-	for size := max(maxHistoryReads/accepted, 1); size < wanted; {
-		size = min(growth*size, wanted)
-		attempt := &target{id: t.id, events: t.events[:size], readsPerEvent: maxHistoryReads / size}
-		if _, err := r.send(ctx, []*target{attempt}, modeValidate); err != nil {
-			break // the preview reports any error that isn't due to the size
-		}
-		accepted = attempt.readsPerEvent
+	size := min(len(t.events), maxWriteEvents)
+	if size <= max(maxHistoryReads/t.readsPerEvent, 1) {
+		return t.readsPerEvent // the estimate already allows that many
 	}
-	return accepted
+
+	attempt := &target{id: t.id, events: t.events[:size], readsPerEvent: maxHistoryReads / size}
+	if _, err := r.send(ctx, []*target{attempt}, modeValidate); err != nil {
+		return t.readsPerEvent // the preview reports any error that isn't due to the size
+	}
+	return attempt.readsPerEvent
 }
 
 // batch is a list of groups.

@@ -132,9 +132,6 @@ final class FormWriter {
     ConsentdException cause = error;
     if (isFinal && !evidenceFault.isEmpty()) {
       cause = new ConsentdException("INVALID_ARGUMENT", evidenceFault);
-    } else if (error.reason().equals("UNKNOWN_PATH")) {
-      cause = new ConsentdException(error.reason(), "the server has no /v1/forms: upgrade the "
-          + "sidecar and the replicas to 0.13.0 or later, or correct the URL");
     }
     throw failure(cause, outcome.get("opt_outs_recorded").is(true) || refused.isEmpty(), !isFinal);
   }
