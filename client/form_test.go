@@ -336,22 +336,20 @@ func TestRecordFormAfterLaterSuppression(t *testing.T) {
 	wantFormError(t, err, "ads is still denied (SUPPRESSED)", true, false)
 }
 
-// A later consent isn't the form's fault, and no retry can change it.
-func TestRecordFormLogsOverriddenOptOut(t *testing.T) {
+// The second form comes from a machine whose clock is half an hour behind. Its caller must learn
+// that the person stays allowed, although no retry can change that.
+func TestRecordFormFailsForOverriddenOptOut(t *testing.T) {
 	t.Parallel()
-	log := new(logtest.Recorder)
-	c := formFixture(t).dialForms(t, new(formRecords), WithLogger(log.Logger()))
-	for _, form := range []Form{
-		formAt("42", 30*time.Minute, map[string]bool{"stats": true}),
-		formAt("42", 0, map[string]bool{"stats": false}),
-	} {
-		if err := c.RecordForm(t.Context(), form); err != nil {
-			t.Fatalf("RecordForm(%v) = %v, want nil", form.Choices, err)
-		}
+	c := formFixture(t).dialForms(t, new(formRecords), quietly)
+	yes := formAt("42", 30*time.Minute, map[string]bool{"stats": true})
+	if err := c.RecordForm(t.Context(), yes); err != nil {
+		t.Fatal(err)
 	}
 
-	if !strings.Contains(log.String(), laterConsentWarning) {
-		t.Errorf("RecordForm() logged %q, want %q", log.String(), laterConsentWarning)
+	err := c.RecordForm(t.Context(), formAt("42", 0, map[string]bool{"stats": false}))
+	wantFormError(t, err, "stats has a later consent", true, false)
+	if !errors.Is(err, ErrNoEffect) {
+		t.Errorf("RecordForm() = %v, want ErrNoEffect", err)
 	}
 }
 
@@ -368,10 +366,11 @@ func TestResentFormKeepsNewerConsent(t *testing.T) {
 	proof := &consentv1.Evidence{
 		Method: consentv1.Method_METHOD_WEB_FORM, Source: "banner", Reference: "banners/1",
 	}
-	err := errors.Join(c.Grant(t.Context(), "42", proof, "stats"), c.RecordForm(t.Context(), no))
-	if err != nil {
+	if err := c.Grant(t.Context(), "42", proof, "stats"); err != nil {
 		t.Fatal(err)
 	}
+
+	wantFormError(t, c.RecordForm(t.Context(), no), "stats has a later consent", true, false)
 	wantReasons(t, c, "42", map[string]string{"ads": "REFUSED", "stats": "CONSENT"})
 }
 

@@ -10,7 +10,7 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-// These warnings apply to events and to forms.
+// These warnings are about opt-outs without effect.
 const (
 	laterConsentWarning = "later consent overrides an opt-out: if the person opted out after it, " +
 		"write the opt-out again without a time"

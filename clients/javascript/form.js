@@ -6,9 +6,8 @@ const { inspect, types } = process.getBuiltinModule('node:util');
 const { checkOptions, checkPlain, idOf } = require('./checks.js');
 const { ConsentdError, outcomeOf, warnings } = require('./replies.js');
 
-// The problems of an opt-out, which don't fail a form, and their warnings.
-const optOutProblems = new Map([
-  ['CHOICE_PROBLEM_LATER_CONSENT', warnings.laterConsent],
+// The problems that don't fail a form, and their warnings.
+const toleratedProblems = new Map([
   ['CHOICE_PROBLEM_RETRACTED', warnings.retracted],
   ['CHOICE_PROBLEM_OTHER_BASIS', '']]);
 const methods = ['web_form', 'app', 'email', 'sms', 'phone', 'paper', 'in_person', 'banner'];
@@ -28,7 +27,7 @@ const defaults = { source: 'settings', method: 'web_form' };
  * @property {(message: string) => void} warn
  */
 
-/** A form wasn't fully recorded, or one of its consents has no effect. */
+/** A form wasn't fully recorded, or one of its choices has no effect. */
 class FormError extends ConsentdError {
   /**
    * @param {string} message
@@ -77,12 +76,12 @@ async function recordForm(writer, subject, choices, form) {
     const isFinal = outcome.is_final === true;
 
     const problems = (outcome.ineffective ?? []).map(({ problem }) => problem);
-    for (const [problem, warning] of optOutProblems) {
+    for (const [problem, warning] of toleratedProblems) {
       if (warning && problems.includes(problem)) writer.warn(warning);
     }
-    const areConsentsInEffect =
-      problems.length > 0 && problems.every((problem) => optOutProblems.has(problem));
-    if (error.reason === 'NO_EFFECT' && isFinal && areConsentsInEffect) return;
+    const isTolerated =
+      problems.length > 0 && problems.every((problem) => toleratedProblems.has(problem));
+    if (error.reason === 'NO_EFFECT' && isFinal && isTolerated) return;
 
     const cause = evidenceError && isFinal ? evidenceError : error;
     const optOutsRecorded = outcome.opt_outs_recorded === true || !hasNo;

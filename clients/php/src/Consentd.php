@@ -528,7 +528,8 @@ final class Consentd implements ExtendedClient
             throw new ConsentdError("recorded, but $cause", 'UNCOVERED');
         }
         if ($reply['later_consents'] ?? []) {
-            $this->warn(Form::LATER_CONSENT_WARNING);
+            $this->warn('a later consent overrides this event: if the person opted out after it, '
+                . 'record the opt-out again without occurred_at');
         }
         return $reply;
     }

@@ -21,7 +21,8 @@ interface ExtendedClient extends Client
      * @param string $method web_form, app, email, sms, phone, paper, in_person or banner
      * @param \DateTimeInterface $submittedAt
      * @param int $noticeVersion
-     * @throws FormError for every failure, including a consent that has no effect
+     * @throws FormError for every failure, including a consent that has no effect, and an opt-out
+     *     that a later consent overrides
      */
     public function recordForm(
         mixed $subject, mixed $choices, mixed $reference, mixed $source, mixed $method,

@@ -13,14 +13,11 @@ final class Form
 {
     /** In these states the server has the opt-outs, and a retry would delay other forms. */
     public const NOT_RETRIED = ['STORAGE_FULL', 'RESTORING'];
-    public const LATER_CONSENT_WARNING = 'a later consent overrides this event: if the person '
-        . 'opted out after it, record the opt-out again without occurred_at';
     public const RETRACTED_WARNING = 'the opt-out has no effect, because it equals a retracted '
         . 'event: if it is real, record it again with the same time and a new source';
 
-    /** The problems of an opt-out, which don't fail a form, and their warnings */
-    private const OPT_OUT_PROBLEMS = [
-        'CHOICE_PROBLEM_LATER_CONSENT' => self::LATER_CONSENT_WARNING,
+    /** The problems that don't fail a form, and their warnings */
+    private const TOLERATED_PROBLEMS = [
         'CHOICE_PROBLEM_RETRACTED' => self::RETRACTED_WARNING,
         'CHOICE_PROBLEM_OTHER_BASIS' => '',
     ];
@@ -72,9 +69,10 @@ final class Form
             $isFinal = ($error->outcome['is_final'] ?? false) === true;
 
             $problems = array_flip(array_column($error->outcome['ineffective'] ?? [], 'problem'));
-            array_map($warn, array_filter(array_intersect_key(self::OPT_OUT_PROBLEMS, $problems)));
-            $areConsentsInEffect = $problems && !array_diff_key($problems, self::OPT_OUT_PROBLEMS);
-            if ($error->reason === 'NO_EFFECT' && $isFinal && $areConsentsInEffect) {
+            $warnings = array_intersect_key(self::TOLERATED_PROBLEMS, $problems);
+            array_map($warn, array_filter($warnings));
+            $isTolerated = $problems && !array_diff_key($problems, self::TOLERATED_PROBLEMS);
+            if ($error->reason === 'NO_EFFECT' && $isFinal && $isTolerated) {
                 return;
             }
 

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Consentd;
 
-/** A form wasn't fully recorded, or one of its consents has no effect. */
+/** A form wasn't fully recorded, or one of its choices has no effect. */
 final class FormError extends ConsentdError
 {
     /**

@@ -235,7 +235,8 @@ func testUnsendableStrings(t *testing.T, d *drivenClient) {
 	wantAnswer(t, d.checker, "omar", "ads", "REFUSED")
 }
 
-// testResentNo delivers a form again after a newer consent, which stays valid.
+// testResentNo delivers a form again after a newer consent, which stays valid. The form fails
+// finally, so its row is logged and done.
 func testResentNo(t *testing.T, d *drivenClient) {
 	t.Helper()
 	d.store(t, "pia", "ads=false")
@@ -244,9 +245,15 @@ func testResentNo(t *testing.T, d *drivenClient) {
 	d.store(t, "pia", "ads=true")
 	d.wantPass(t, 0, "pia ads=true")
 
+	before := d.log(t)
 	d.rows = refusal
 	d.wantPass(t, 0, "pia ads=false")
 	wantAnswer(t, d.checker, "pia", "ads", "CONSENT")
+
+	const want = "ads has a later consent"
+	if logged := strings.TrimPrefix(d.log(t), before); !strings.Contains(logged, want) {
+		t.Errorf("pass logged %q, want %q", logged, want)
+	}
 }
 
 // testReadsOwnFailedWrites checks after a form and a write that fail, but record an opt-out.

@@ -227,7 +227,8 @@ public final class Consentd implements AutoCloseable, Serializable {
    * rejected, the server still records its refusals.
    *
    * @param form the form
-   * @throws FormException for every failure, including an invalid form and a yes without effect
+   * @throws FormException for every failure, including an invalid form, a yes without effect, and a
+   *     no that a later consent overrides
    */
   public void recordForm(Form form) {
     new FormWriter(client, form).write();

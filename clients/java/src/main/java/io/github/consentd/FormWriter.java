@@ -12,9 +12,8 @@ import java.util.Map;
 final class FormWriter {
   static final String PATH = "/v1/forms";
 
-  /** The problems of an opt-out, which don't fail a form, and their warnings. */
-  private static final Map<String, String> OPT_OUT_PROBLEMS = Map.of(
-      "LATER_CONSENT", Writes.LATER_CONSENT_WARNING,
+  /** The problems that don't fail a form, and their warnings. */
+  private static final Map<String, String> TOLERATED_PROBLEMS = Map.of(
       "RETRACTED", Writes.RETRACTED_WARNING,
       "OTHER_BASIS", "");
 
@@ -114,18 +113,17 @@ final class FormWriter {
     }
   }
 
-  /** Throws the FormException for an error, unless it is only a warning about opt-outs. */
+  /** Throws the FormException for an error, unless all of its problems are tolerated. */
   private void handle(ConsentdException error, String evidenceFault) {
     Json outcome = error.outcome();
     boolean isFinal = outcome.get("is_final").is(true);
 
     List<String> problems = outcome.get("ineffective").list().stream()
         .map(choice -> choice.get("problem").name("CHOICE_PROBLEM_")).distinct().toList();
-    problems.stream().map(problem -> OPT_OUT_PROBLEMS.getOrDefault(problem, ""))
+    problems.stream().map(problem -> TOLERATED_PROBLEMS.getOrDefault(problem, ""))
         .filter(warning -> !warning.isEmpty()).forEach(client.reporter::warn);
-    boolean areConsentsInEffect =
-        !problems.isEmpty() && OPT_OUT_PROBLEMS.keySet().containsAll(problems);
-    if (error.reason().equals("NO_EFFECT") && isFinal && areConsentsInEffect) {
+    boolean isTolerated = !problems.isEmpty() && TOLERATED_PROBLEMS.keySet().containsAll(problems);
+    if (error.reason().equals("NO_EFFECT") && isFinal && isTolerated) {
       return;
     }
 

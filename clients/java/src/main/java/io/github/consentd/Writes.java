@@ -11,8 +11,8 @@ import java.util.function.Consumer;
 /** Writes: POST /v1/events, and the parts that /v1/forms shares. */
 final class Writes {
   static final String PATH = "/v1/events";
-  static final String LATER_CONSENT_WARNING = "a later consent overrides this opt-out: if the "
-      + "person opted out after that consent, record the opt-out again without a time";
+  private static final String LATER_CONSENT_WARNING = "a later consent overrides this opt-out: "
+      + "if the person opted out after that consent, record the opt-out again without a time";
   static final String RETRACTED_WARNING = "the opt-out has no effect, because it equals a "
       + "retracted event: if it is real, record it again with the same time and a new source";
 
