@@ -117,7 +117,9 @@ func setField(e *consentv1.Event, name, cell string, times *timeColumn) (err err
 		return setText(&e.Evidence.Source, cell, maxSourceBytes)
 	case "proof":
 		err := setText(&e.Evidence.Reference, cell, maxReferenceBytes)
-		e.Evidence.SharedReference = e.Evidence.SharedReference && err != nil
+		if err == nil {
+			e.Evidence.SharedReference = nil
+		}
 		return err
 	case "valid_from", "expires_at":
 		at, err := times.read(cell)

@@ -156,7 +156,7 @@ func (m *mailchimpExport) evidence(line int, cells []string) *consentv1.Evidence
 		file := strings.ToValidUTF8(m.file[:min(len(m.file), longest)], "")
 		e.Method, e.Source = consentv1.Method_METHOD_WEB_FORM, string(Mailchimp)
 		e.Reference = fmt.Sprintf("%s:%d", file, line)
-		e.SharedReference = true // the next export may have the person on the same line
+		e.SharedReference = new(true) // the next export may have the person on the same line
 	}
 	return e
 }

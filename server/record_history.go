@@ -69,9 +69,19 @@ func (s *recordService) ListEvents(
 	}
 
 	response := &consentv1.ListEventsResponse{Revision: s.views.Token(view.Revision)}
+	isUsed := map[string]bool{}
 	for i := range events {
 		message := retractions.protoRecordedEvent(&events[i], view.Revision.Epoch)
 		response.Events = append(response.Events, message)
+
+		// An import of this history must not take the event for a replay.
+		ev := &events[i].Event
+		use := ev.Kind.String() + " " + ev.Evidence.Reference
+		mayRepeat := isUsed[use] || page.AfterTime != 0
+		if mayRepeat && ev.MayBeUnique() && !ev.Unique {
+			message.Event.Evidence.SharedReference = new(true)
+		}
+		isUsed[use] = true
 	}
 	if more && len(events) > 0 {
 		last := &events[len(events)-1]

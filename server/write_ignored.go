@@ -56,10 +56,7 @@ func (t *writeTenant) ignoredConsents(
 		}
 
 		for _, part := range e.Event.SplitByPermission() {
-			cause := record.WhyIgnored(part, tenant, result.Stamp)
-			if cause != rules.NotIgnored && isLive && rules.MayPrecedeOptOut(part, record, tenant.Names) {
-				cause = rules.SkewedClock
-			}
+			cause := record.WhyIgnored(part, tenant, result.Stamp, isLive)
 			if cause != rules.NotIgnored && len(list) < maxReported {
 				list = append(list, &consentv1.IgnoredConsent{
 					Event:      uint32(i),

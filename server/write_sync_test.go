@@ -211,7 +211,7 @@ func (s *syncTarget) endedReferences(t *testing.T) {
 			// The original is merely overridden, and only a file may share a reference.
 			wantIgnored(t, s.writeEach(t, yesOn(name, "forms/1", 90)).GetIgnoredConsents())
 			shared := yesOn(name, "forms/1", 12)
-			shared.Evidence.SharedReference = true
+			shared.Evidence.SharedReference = new(true)
 			wantIgnored(t, s.writeEach(t, shared).GetIgnoredConsents(), endedReference)
 			wantIgnored(t, s.importRow(t, true, shared).GetIgnoredConsents(), endedReference)
 			s.want(t, name, "ads", false)

@@ -78,12 +78,12 @@
 // Anna consents on Monday, and opts out on Tuesday. On Wednesday the CRM sends her consent again,
 // without a date. If that event applied from its arrival, it would undo her opt-out.
 //
-// So an event that may allow something and has no explicit time is first compared with the history.
-// Each event consists of one or more statements, each identified by a key. A consent's key is its
-// permission and reference, a pair called a submission. The first statement with a given key is the
-// original. Later ones are replays, and are backdated to the original. An exact replay differs from
-// its original only in time, and isn't stored. Blocking events are never backdated, because they
-// would then deny less.
+// So an event that may allow something is first compared with the history, if it has no explicit
+// time or is Unique. Each event consists of one or more statements, each identified by a key. A
+// consent's key is its permission and reference, a pair called a submission. The first statement
+// with a given key is the original. Later ones are replays, and are backdated to the original. An
+// exact replay without an explicit time differs from its original only in time, and isn't stored.
+// Blocking events are never backdated, because they would then deny less.
 //
 // Attributes are different, because they can change and change back. An attribute is a replay only
 // if it equals the latest value from the same source. The same holds for a revocation without a
@@ -137,6 +137,7 @@
 //	terms        the conditions of a consent, above all its start and end dates
 //	stamped      has no explicit time, and carries the time at which it was sent or received
 //	undated      has no explicit time, and carries the time of the list it was imported from
+//	unique       has an explicit time, and a reference that names one submission
 //	late         older than the newest event in the record
 //	global       applies to all permissions (NameID 0)
 //	borrowed     copied from another id of the person by a merge

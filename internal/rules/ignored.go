@@ -33,9 +33,12 @@ func MayBeIgnored(e *event.Event) bool {
 
 // WhyIgnored returns the reason why the record lacks the effect of an event that was written at
 // now. The event must be as it was sent, and a result of SplitByPermission. An event that a later
-// one overrides isn't ignored, and neither is one that is resent unchanged.
-func (r Record) WhyIgnored(sent event.Event, t *policy.Tenant, now consent.Time) IgnoredCause {
-	w := writtenEvent{Event: sent.Clamped(now), record: r, tenant: t, now: now}
+// one overrides isn't ignored, and neither is one that is resent unchanged. isLive is set for the
+// event of a stream.
+func (r Record) WhyIgnored(
+	sent event.Event, t *policy.Tenant, now consent.Time, isLive bool,
+) IgnoredCause {
+	w := writtenEvent{Event: sent.Clamped(now), record: r, tenant: t, now: now, isLive: isLive}
 	w.Stamped = w.Stamped || sent.OccurredAt == 0
 	if w.Kind.Lifts() {
 		return w.whyRevocationIsIgnored()
@@ -64,6 +67,7 @@ type writtenEvent struct {
 	record Record
 	tenant *policy.Tenant
 	now    consent.Time
+	isLive bool
 }
 
 // decide returns the answer to a plain check.
@@ -100,6 +104,9 @@ func (w *writtenEvent) whyConsentIsIgnored(
 	latest := w.latestConsent(p)
 	if latest.at >= w.OccurredAt {
 		return NotIgnored
+	}
+	if w.isLive && MayPrecedeOptOut(w.Event, w.record, w.tenant.Names) {
+		return SkewedClock
 	}
 
 	// An unchanged consent may be missing because it is retracted.

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/consentd/consentd/consent"
@@ -227,11 +228,34 @@ func (c *eventCorrector) correctsUndoneImport() bool {
 		}
 
 		isBlocked := c.person().BlockedAt(p, c.tenant.Names) >= undoneAt
-		if isBlocked || c.firstUse(c.key, &part) != 0 {
+		isFirst := cmp.Or(c.firstUse(c.key, &part), part.OccurredAt) >= part.OccurredAt
+		if isBlocked || !isFirst {
 			return false
 		}
 	}
 	return true
+}
+
+// acceptCorrections lets the stored events that correct a newly undone import apply from their own
+// times, and reports whether there are any. The correct list is usually imported before the undo.
+func acceptCorrections(txn *entryTxn, key Key, s *pendingSubject, t *policy.Tenant) (found bool) {
+	if txn.isLastRelease() || t.Policy == nil {
+		return false
+	}
+
+	for i := range s.history {
+		stored := &s.history[i]
+		corrector := eventCorrector{txn: txn, tenant: t, key: key, subject: s, event: stored.event}
+		if !corrector.correctsUndoneImport() {
+			continue
+		}
+
+		stored.event = new(*stored.event)
+		stored.event.Unique = false
+		s.changes = append(s.changes, eventChange{event: *stored, indexed: true})
+		found = true
+	}
+	return found
 }
 
 // firstArrivalOfOptOut returns the time for an opt-out from a fast clock that is resent, or zero.

@@ -412,6 +412,9 @@ func undoImports(txn *entryTxn, subjects []Key) {
 		// different one.
 		slices.SortFunc(s.history, func(a, b storedEvent) int { return a.compare(b.eventPosition) })
 		s.refold(txn.plainEvents(s.history), txn.foldContext(key, s, tenant))
+		if acceptCorrections(txn, key, s, tenant) {
+			s.refold(txn.plainEvents(s.history), txn.foldContext(key, s, tenant))
+		}
 	}
 	regroupFrom(txn, relinked, event.MinTime)
 }

@@ -125,7 +125,8 @@ func TestChangedIDs(t *testing.T) {
 		grantAds(t, addr, changed)
 		all.want(t, clean, "ads", true)
 		clitest.Must(t, addr, "record", "withdraw", clean, "ads")
-		grantAds(t, addr, changed)
+		clitest.MustBeIgnored(t, addr,
+			append([]string{"record", "grant", changed, "ads"}, clitest.ProofArgs...)...)
 		all.want(t, clean, "ads", false)
 		all.want(t, changed, "ads", false)
 
@@ -224,8 +225,8 @@ func TestChangedIDsOfOldData(t *testing.T) {
 	all.want(t, "16.0", "ads", true)
 
 	// A nightly job replays a consent that was withdrawn under the id 17.
-	clitest.Must(t, replica.Addr, "record", "grant", "17.0", "ads", "--notice-version", "1",
-		"--method", "web_form", "--source", "shop", "--proof", "forms/1")
+	clitest.MustBeIgnored(t, replica.Addr, "record", "grant", "17.0", "ads",
+		"--notice-version", "1", "--method", "web_form", "--source", "shop", "--proof", "forms/1")
 	all.want(t, "17.0", "ads", false)
 	all.want(t, "17", "ads", false)
 }

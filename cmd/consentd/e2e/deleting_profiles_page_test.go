@@ -277,7 +277,7 @@ func TestDeletingProfilesPageLimits(t *testing.T) {
 	}
 
 	got = site.python(t, strings.Replace(recipe, site.api, site.api+"/old", 1))
-	if want := "upgrade the sidecar and the replicas"; !strings.Contains(got, want) {
+	if want := "UNKNOWN_PATH"; !strings.Contains(got, want) {
 		t.Errorf("output for a server without the call = %q, want %q", got, want)
 	}
 }

@@ -168,8 +168,6 @@ func Message(e *event.Event) *consentv1.Event {
 			Method:        consentv1.Method(p.Method),
 			Source:        p.Source,
 			Reference:     p.Reference,
-
-			SharedReference: e.MayBeUnique() && !e.Unique,
 		}
 	}
 	if t := e.Terms; t != (event.Terms{}) {

@@ -426,9 +426,9 @@ type Evidence struct {
 	// consent, confirmation or revocation that repeats it applies from its first use.
 	Reference string `protobuf:"bytes,5,opt,name=reference,proto3" json:"reference,omitempty"`
 	// The importer made the reference up, for example one for a whole list, so the event applies from
-	// its own time. Only the import of a file honors this field. The history sets it on all events
-	// that were recorded in that way, so an export keeps its meaning.
-	SharedReference bool `protobuf:"varint,6,opt,name=shared_reference,json=sharedReference,proto3" json:"shared_reference,omitempty"`
+	// its own time. Only the import of a file honors this field. ListEvents sets it on such an event
+	// if it may repeat a reference, so an export keeps its meaning.
+	SharedReference *bool `protobuf:"varint,6,opt,name=shared_reference,json=sharedReference,proto3,oneof" json:"shared_reference,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -499,8 +499,8 @@ func (x *Evidence) GetReference() string {
 }
 
 func (x *Evidence) GetSharedReference() bool {
-	if x != nil {
-		return x.SharedReference
+	if x != nil && x.SharedReference != nil {
+		return *x.SharedReference
 	}
 	return false
 }
@@ -1057,15 +1057,16 @@ var File_consent_v1_event_proto protoreflect.FileDescriptor
 const file_consent_v1_event_proto_rawDesc = "" +
 	"\n" +
 	"\x16consent/v1/event.proto\x12\n" +
-	"consent.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xfd\x01\n" +
+	"consent.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x97\x02\n" +
 	"\bEvidence\x12*\n" +
 	"\x0enotice_version\x18\x01 \x01(\rB\x03\xe0A\x01R\rnoticeVersion\x12$\n" +
 	"\vnotice_hash\x18\x02 \x01(\fB\x03\xe0A\x01R\n" +
 	"noticeHash\x12/\n" +
 	"\x06method\x18\x03 \x01(\x0e2\x12.consent.v1.MethodB\x03\xe0A\x01R\x06method\x12\x1b\n" +
 	"\x06source\x18\x04 \x01(\tB\x03\xe0A\x01R\x06source\x12!\n" +
-	"\treference\x18\x05 \x01(\tB\x03\xe0A\x01R\treference\x12.\n" +
-	"\x10shared_reference\x18\x06 \x01(\bB\x03\xe0A\x01R\x0fsharedReference\"\x95\x01\n" +
+	"\treference\x18\x05 \x01(\tB\x03\xe0A\x01R\treference\x123\n" +
+	"\x10shared_reference\x18\x06 \x01(\bB\x03\xe0A\x01H\x00R\x0fsharedReference\x88\x01\x01B\x13\n" +
+	"\x11_shared_reference\"\x95\x01\n" +
 	"\x05Scope\x12%\n" +
 	"\vpermissions\x18\x01 \x03(\tB\x03\xe0A\x01R\vpermissions\x12\x1f\n" +
 	"\bpurposes\x18\x02 \x03(\tB\x03\xe0A\x01R\bpurposes\x12\x1f\n" +
@@ -1246,6 +1247,7 @@ func file_consent_v1_event_proto_init() {
 	if File_consent_v1_event_proto != nil {
 		return
 	}
+	file_consent_v1_event_proto_msgTypes[0].OneofWrappers = []any{}
 	file_consent_v1_event_proto_msgTypes[3].OneofWrappers = []any{}
 	file_consent_v1_event_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}

@@ -3,7 +3,6 @@ package proxy
 import (
 	"context"
 	"math"
-	"path"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/apierrors"
@@ -27,12 +26,6 @@ var usesSidecarCredentials = map[string]bool{
 	consentv1.PermissionService_BatchCheck_FullMethodName:    true,
 	consentv1.PermissionService_CheckSegment_FullMethodName:  true,
 	consentv1.PermissionService_CheckDeletion_FullMethodName: true,
-}
-
-// isNewMethod holds the methods that the replicas may lack during a rolling upgrade.
-var isNewMethod = map[string]bool{
-	consentv1.PermissionService_CheckDeletion_FullMethodName: true,
-	consentv1.RecordService_RecordForm_FullMethodName:        true,
 }
 
 // withCredentials returns the context for a call to a replica.
@@ -64,9 +57,6 @@ func convertError(ctx context.Context, method string, err error, upstream *peer.
 			"credentials ("+
 			status.Convert(err).Message()+"): correct its --upstream-token-file or "+
 			"--upstream-tls-cert")
-	case isNewMethod[method] && status.Code(err) == codes.Unimplemented:
-		return rpcerror.WithText(consent.ErrUpgrade, "a replica is older than this sidecar, and "+
-			"lacks "+path.Base(method)+": upgrade the replicas, and try again")
 	case rpcerror.ReasonOf(err) != "":
 		// A status with an error reason came from the replica, so pass it through.
 		return err

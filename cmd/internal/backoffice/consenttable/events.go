@@ -87,7 +87,7 @@ func (t *Table) appendConsent(
 			Reference:     reference,
 			NoticeVersion: evidence.NoticeVersion,
 
-			SharedReference: isShared,
+			SharedReference: &isShared,
 		},
 	})
 	if !t.layout.Confirmed {
@@ -108,7 +108,7 @@ func (t *Table) appendConsent(
 		Evidence: &consentv1.Evidence{
 			Source:          evidence.Source,
 			Reference:       reference,
-			SharedReference: isShared,
+			SharedReference: &isShared,
 		},
 	})
 }

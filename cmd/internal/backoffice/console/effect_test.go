@@ -249,7 +249,9 @@ func TestOptOutBeforeLaterConsent(t *testing.T) {
 	c := newClient(t)
 	write(t, c, onMarch15(1, grant(0, "newsletter/post")))
 	write(t, c, onMarch15(10, eventOf(consentv1.EventKind_EVENT_KIND_USED, "newsletter/post")))
-	write(t, c, onMarch15(20, grant(0, "newsletter/post")))
+	later := onMarch15(20, grant(0, "newsletter/post"))
+	later.Evidence.Reference = "forms/8813"
+	write(t, c, later)
 
 	fields := url.Values{"kind": {"all"}, "at": {"2026-03-15"}, "time": {"05:00"}}
 	preview, result := open(t, c).say(anna, "object", fields)

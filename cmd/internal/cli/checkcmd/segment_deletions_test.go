@@ -39,10 +39,11 @@ func startWithDeletions(t *testing.T) (addr string) {
 		"withdraw again stats --at 2025-03-03T08:30:00.25Z", "grant again stats" + proof,
 		"grant back news/email --at 2025-01-01T00:00:00Z" + proof,
 		"refuse back news/email --at 2025-03-03T08:30:00Z",
-		"grant back news/email" + proof + "0", "confirm back news/email",
+		"grant back news/email" + proof + "0",
 	} {
 		clitest.Must(t, addr, strings.Fields("record "+event)...)
 	}
+	clitest.MustBeIgnored(t, addr, "record", "confirm", "back", "news/email")
 	return addr
 }
 

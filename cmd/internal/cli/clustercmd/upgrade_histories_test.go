@@ -1,12 +1,14 @@
 package clustercmd
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/test/clitest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -28,8 +30,9 @@ func TestMixedVersionHistories(t *testing.T) {
 			events[i] = randomEvent(random, began.Add(time.Duration(40*batch+i)*time.Second))
 		}
 
+		// The last release rejects the retry of a write that this release has corrected and recorded.
 		_, err := sdk.Write(t.Context(), &consentv1.WriteEventsRequest{Events: events})
-		if err != nil {
+		if err != nil && !errors.Is(err, consent.ErrRequestReused) {
 			t.Fatal(err)
 		}
 		if batch == 40 { // a restart clears in-memory state

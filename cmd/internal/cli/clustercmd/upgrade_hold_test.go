@@ -17,7 +17,8 @@ const holdFlag = "--hold-upgrade"
 
 // TestHeldUpgradeAndRollbacks takes a cluster on the last release through a held upgrade, a rolling
 // rollback, a second upgrade and finalization. Each restart is a kill -9 under load. Finally, a
-// fresh backup is restored into the last release. No acknowledged withdrawal may be lost.
+// backup of the held upgrade is restored into the last release. No acknowledged withdrawal may be
+// lost.
 func TestHeldUpgradeAndRollbacks(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
@@ -53,6 +54,11 @@ func TestHeldUpgradeAndRollbacks(t *testing.T) {
 	crashInto(clitest.Plain, hold, first)
 	wantUpgrade(t, last, version.OldestRules, "n1")
 
+	load.mutex.Lock()
+	backedUp := slices.Clone(load.acknowledged)
+	load.mutex.Unlock()
+	backup := backUpWithLastRelease(t, first)
+
 	clitest.Must(t, last.Addr, "cluster", "finalize-upgrade")
 	crashInto(clitest.Plain, hold, last, first)
 	wantUpgrade(t, first, version.NewestRules, "n1", "n3")
@@ -63,8 +69,13 @@ func TestHeldUpgradeAndRollbacks(t *testing.T) {
 	for _, m := range c.Members {
 		clitest.CheckWithdrawn(t, m.Addr, acknowledged)
 	}
-	fresh := backUpWithLastRelease(t, first)
-	clitest.CheckWithdrawn(t, restoreIntoLastRelease(t, c, fresh), acknowledged)
+	clitest.CheckWithdrawn(t, restoreIntoLastRelease(t, c, backup), backedUp)
+
+	// The CLI of the last release would call the new rules damage.
+	got := clitest.LastRelease.Run(t, nil, "cluster", "backup", backup+"2", "--addr", first.Addr)
+	if got.Code == cli.ExitDone || !strings.Contains(got.Stderr, "this client is too old") {
+		t.Errorf("cluster backup with the last release = %+v, want to be told to upgrade", got)
+	}
 	wantSameState(t, c)
 	t.Logf("%d writes acknowledged, none lost; %d checks, none failed", len(acknowledged),
 		load.checks.Load())

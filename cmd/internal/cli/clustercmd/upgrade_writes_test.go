@@ -35,6 +35,12 @@ var halfWayCases = []struct{ commands []string }{
 	{commands: []string{halfWayYes + " --at 2026-01-10", "withdraw ID --all", halfWayYes}},
 	{commands: []string{halfWayYes + " --at 2026-01-10", "refuse ID newsletter/phone",
 		halfWayYes + " --explicit"}},
+	{commands: []string{halfWayYes + " --at 2026-01-10", "withdraw ID --all --at 2026-02-10",
+		halfWayYes + " --at 2026-03-10"}},
+	{commands: []string{halfWayYes + " --at 2026-01-10", "erase ID --at 2026-02-10",
+		halfWayYes + " --at 2026-03-10"}},
+	{commands: []string{halfWayYes + " --at 2026-01-10", "link ID other.ID",
+		"withdraw other.ID --all --at 2026-02-10", halfWayYes + " --at 2026-03-10"}},
 	{commands: []string{halfWayYes, "withdraw ID --all",
 		"grant ID newsletter/phone --proof f2" + halfWayForm}},
 	{commands: []string{halfWayYes + " --at 2026-01-10", "invalidate ID newsletter/phone",
@@ -94,20 +100,25 @@ var halfWayCases = []struct{ commands []string }{
 
 // TestMixedVersionWrites writes every kind of event through the first upgraded replica of a
 // mixed-version cluster. That replica must never allow a permission that a fresh cluster on this
-// version denies.
+// version denies, or one on the last release.
 func TestMixedVersionWrites(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
 	reference := clitest.Plain.NewCluster(t).Add(t, "--bootstrap-expect", "1")
 	reference.Start(t)
+	released := clitest.LastRelease.Cluster(t, 1).Members[0]
+	released.WaitReady(t)
+
 	allowed := make([][]string, len(halfWayCases))
 	for i, tt := range halfWayCases {
 		for _, command := range tt.commands {
-			if got := writeHalfWay(t, reference.Addr, i, command); got.Code != 0 {
-				t.Fatalf("%q on the reference replica = %+v, want success", command, got)
-			}
+			mustWriteHalfWay(t, reference.Addr, i, command)
+			mustWriteHalfWay(t, released.Addr, i, command)
 		}
-		allowed[i] = halfWayAnswers(t, reference.Addr, i)
+		allowedBefore := halfWayAnswers(t, released.Addr, i)
+		allowed[i] = slices.DeleteFunc(halfWayAnswers(t, reference.Addr, i), func(p string) bool {
+			return !slices.Contains(allowedBefore, p)
+		})
 	}
 
 	c := clitest.LastRelease.Cluster(t, 3)
@@ -122,9 +133,7 @@ func TestMixedVersionWrites(t *testing.T) {
 
 	for i, tt := range halfWayCases {
 		for _, command := range tt.commands {
-			if got := writeHalfWay(t, upgraded.Addr, i, command); got.Code != 0 {
-				t.Errorf("command %q in case %q = %+v, want success", command, tt.commands, got)
-			}
+			mustWriteHalfWay(t, upgraded.Addr, i, command)
 		}
 		if more := wronglyAllowed(i); len(more) > 0 {
 			t.Errorf("after %q, the mixed-version cluster allows %q, want them denied",
@@ -141,6 +150,16 @@ func TestMixedVersionWrites(t *testing.T) {
 		})
 	}
 	wantSameState(t, c)
+}
+
+// mustWriteHalfWay runs a command that has to succeed, unless the server ignores its event.
+func mustWriteHalfWay(t *testing.T, addr string, number int, command string) {
+	t.Helper()
+	got := writeHalfWay(t, addr, number, command)
+	if got.Code != 0 && !strings.Contains(got.Stderr, "(the reference is --proof") {
+		t.Errorf("command %q in case %q = %+v, want success", command,
+			halfWayCases[number].commands, got)
+	}
 }
 
 // writeHalfWay runs one command of a test case: either an NDJSON line to import or an event to

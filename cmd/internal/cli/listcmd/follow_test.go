@@ -156,12 +156,13 @@ func TestFollow(t *testing.T) {
 
 	// An opt-out without a timestamp is always a new event, even if it is identical to the previous
 	// one.
-	for range 2 {
+	for _, proof := range []string{"forms/1", "forms/2"} {
 		f.send(t, eventLine("4", "WITHDRAWN", noTime))
 		f.want(t, "4")
 		wantAnswer(t, addr, "WITHDRAWN")
-		clitest.Must(t, addr, append([]string{"record", "grant", clitest.Subject,
-			"newsletter/phone", "--at", time.Now().Format(time.RFC3339Nano)}, clitest.ProofArgs...)...)
+		clitest.Must(t, addr, slices.Concat(
+			[]string{"record", "grant", clitest.Subject, "newsletter/phone"}, clitest.ProofArgs,
+			[]string{"--at", time.Now().Format(time.RFC3339Nano), "--proof", proof})...)
 		wantAnswer(t, addr, "CONSENT")
 	}
 	code, stderr := f.finish()

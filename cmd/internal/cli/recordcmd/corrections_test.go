@@ -133,8 +133,10 @@ func TestIgnoredFormKeepsItsStart(t *testing.T) {
 	d.run("import", clitest.WriteFile(t, "list.csv", "email\nanna@example.com\n"),
 		"--permission", "news/email", "--all-rows", "granted", "--at", "2024-02-01",
 		"--method", "web_form", "--source", "web", "--proof", "forms/1")
-	d.record("grant anna@example.com" + signUp + " valid_from=" + nextYear)
-	d.record("grant anna@example.com" + signUp + " --at " + time.Now().Format(time.RFC3339Nano))
+	for _, rest := range []string{"valid_from=" + nextYear, "--at " + time.Now().Format(time.RFC3339)} {
+		line := "record grant anna@example.com --tenant desk" + signUp + " " + rest
+		clitest.MustBeIgnored(t, d.addr, strings.Fields(line)...)
+	}
 
 	d.wantDecision("anna@example.com", "news/email", "DENY")
 }

@@ -286,7 +286,7 @@ func TestRepeatedConsent(t *testing.T) {
 	)
 	clitest.Must(t, addr, append(grant, "--at", "2026-07-10T09:00:00Z")...)
 	const (
-		ended  = "record it with a new --proof"
+		ended  = "send a new reference"
 		remedy = ". To record a new one, add its own --proof, or its time with --at"
 	)
 	for _, tt := range []struct{ name, event, effect, says string }{
@@ -303,6 +303,9 @@ func TestRepeatedConsent(t *testing.T) {
 			if !strings.HasPrefix(got.Stdout, tt.effect) || !strings.Contains(got.Stderr, tt.says) {
 				t.Errorf("replayed record grant = %+v, want %s and %q", got, tt.effect, tt.says)
 			}
+			if (got.Code == cli.ExitFailed) != (tt.says == ended) {
+				t.Errorf("replayed record grant = %+v, want exit code 1 only if it is ignored", got)
+			}
 		})
 	}
 	got := clitest.Ask(t, addr, append(grant, "--proof", "forms/8813")...)
@@ -310,12 +313,11 @@ func TestRepeatedConsent(t *testing.T) {
 		t.Errorf("record grant with a new proof = %+v, want APPLIED without warnings", got)
 	}
 	clitest.Must(t, addr, "record", "withdraw", "ben@example.com", "--all")
-	got = clitest.Ask(t, addr, "record", "grant", "ben@example.com", "newsletter/phone",
+	got = clitest.MustBeIgnored(t, addr, "record", "grant", "ben@example.com", "newsletter/phone",
 		"--notice-version", "3", "--method", "web_form", "--source", "banner")
-	if !strings.HasPrefix(got.Stdout, "SUPERSEDED") ||
-		!strings.Contains(got.Stderr, "this may be a replay of the event.") {
-		t.Errorf("record grant without --proof after a withdrawal = %+v, want SUPERSEDED and a "+
-			"replay warning", got)
+	if !strings.HasPrefix(got.Stdout, "SUPERSEDED") || !strings.Contains(got.Stderr, "--at") {
+		t.Errorf("record grant without --proof after a withdrawal = %+v, want SUPERSEDED and the "+
+			"remedy", got)
 	}
 }
 
@@ -348,7 +350,7 @@ func TestReplayedUndatedEvents(t *testing.T) {
 	const crm, ticket, page = " --source crm", " --proof tickets/1", " newsletter/phone"
 	for _, tt := range []struct{ name, first, since, effect, says string }{
 		{"a lifted objection", "lift-objection anna" + page + ticket, "object anna" + page,
-			"SUPERSEDED", ". An opt-out"},
+			"SUPERSEDED", "the revocation is ignored"},
 		{"a lifted objection, alone", "lift-objection ben" + page + ticket, "set ben business=true",
 			"UNCHANGED", " is already recorded. To record a new one, add its own --proof"},
 		{"one of two facts", "set carla country=DE business=true" + crm, "set carla country=PL",

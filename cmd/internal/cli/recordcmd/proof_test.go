@@ -44,8 +44,12 @@ purposes:
 		got := run(grant + tt.grant)
 		found := remedy.FindStringSubmatch(got.Stderr)
 		hasMessage := strings.Contains(got.Stderr, tt.want) && (found != nil) == (tt.want != "")
-		if got.Code != cli.ExitDone || !hasMessage {
-			t.Errorf("record grant %s = %+v, want exit code 0 and %q", tt.grant, got, tt.want)
+		code := cli.ExitDone
+		if tt.earlier != "" {
+			code = cli.ExitFailed // the repeated consent is ignored
+		}
+		if got.Code != code || !hasMessage {
+			t.Errorf("record grant %s = %+v, want exit code %d and %q", tt.grant, got, code, tt.want)
 		}
 		if found == nil {
 			continue

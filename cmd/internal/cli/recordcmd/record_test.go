@@ -231,7 +231,7 @@ func TestUncoveredNames(t *testing.T) {
 		"newsletter/phone --method sms": true,
 	} {
 		got := clitest.Ask(t, addr,
-			append([]string{"record", "confirm", "anna@example.com"}, strings.Fields(args)...)...)
+			append([]string{"record", "confirm", "ben@example.com"}, strings.Fields(args)...)...)
 		if got.Code != 0 || confirmed == strings.Contains(got.Stderr,
 			"newsletter/phone isn't confirmed: set --method") {
 			t.Errorf("record confirm %s = exit code %d, stderr %q, want 0 with --method hint = %t",

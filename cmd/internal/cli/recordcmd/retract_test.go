@@ -237,7 +237,7 @@ func TestWritesForLinkedIDs(t *testing.T) {
 		"withdraw 1001 newsletter/email":                      true,
 		"object anna@example.com --all":                       true,
 		"undeliverable 1001 channels=email":                   false,
-		"grant 1001 newsletter/email":                         false,
+		"grant 1001 newsletter/email --at 2025-01-01":         false,
 		"withdraw 1002 newsletter/email":                      false,
 		"withdraw 1001 newsletter/post -o json":               true,
 		"set 1001 guardian_authorised=false":                  true,
