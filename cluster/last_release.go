@@ -33,8 +33,9 @@ func (n *Node) commitWrite(ctx context.Context, write *store.WriteCommand) (stor
 		return store.Result{}, err
 	}
 
-	// The rules of 0.13.0 recognize a retry by its events, and the first attempt may have gone through
-	// a replica that chose another form. Once the request id is taken, no form is written as new.
+	// The rules of 0.13.0 recognize a retry by its events, and the first attempt may have gone
+	// through a replica that chose another form. Once the request id is taken, no form is written
+	// as new.
 	forms := []*store.WriteCommand{corrected, write.Uncorrected()}
 	if !isReused {
 		forms = append(forms, write)

@@ -127,8 +127,8 @@ func (s *importSession) writeSteps(
 }
 
 // correctClockSkew lets an opt-out override a recorded consent dated up to five minutes later. It
-// applies to events of any age, because the source stream may lag. A consent that is committed after
-// this read counts as arriving after the opt-out.
+// applies to events of any age, because the source stream may lag. A consent that is committed
+// after this read counts as arriving after the opt-out.
 func (s *importSession) correctClockSkew(
 	ctx context.Context, t *writeTenant, rows []importRow,
 ) error {

@@ -49,7 +49,8 @@ func attributesOn(subject string, days int, attributes *consentv1.Attributes) *c
 }
 
 func bornYearsAgo(years int) *consentv1.Attributes {
-	return &consentv1.Attributes{BirthDate: new(time.Now().AddDate(-years, 0, 0).Format(time.DateOnly))}
+	born := time.Now().AddDate(-years, 0, 0).Format(time.DateOnly)
+	return &consentv1.Attributes{BirthDate: &born}
 }
 
 func (s *syncTarget) removedChannel(t *testing.T, remove func()) {

@@ -15,8 +15,8 @@ import (
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
-// ignoredConsents returns up to maxReported of a write's events that were ignored. isLive is set for
-// the rows of a stream.
+// ignoredConsents returns up to maxReported of a write's events that were ignored. isLive is set
+// for the rows of a stream.
 //
 // Unlike the other warnings, this one isn't best effort, because nothing else tells the caller that
 // the person is still denied. So it waits for the write's revision, and fails without it.
@@ -72,7 +72,8 @@ func (t *writeTenant) ignoredConsents(
 
 // errUnreported returns the error for a committed write whose effects this replica can't read.
 func errUnreported(cause error) error {
-	return fmt.Errorf("%w (its effects can't be read: %s)", consent.ErrOutcomeUnknown, cause.Error())
+	return fmt.Errorf("%w (its effects can't be read: %s)",
+		consent.ErrOutcomeUnknown, cause.Error())
 }
 
 // ignoredText returns the cause and the remedy of an ignored event.
@@ -123,8 +124,8 @@ func unclearConfirmations(events []event.SubjectEvent) (indexes []uint32) {
 	return indexes
 }
 
-// checkConfirmations fails a completed write if it has an unclear confirmation that was ignored, and
-// the policy sets confirm_by_reference.
+// checkConfirmations fails a completed write if it has an unclear confirmation that was ignored,
+// and the policy sets confirm_by_reference.
 func (s *recordService) checkConfirmations(
 	ctx context.Context, r *consentv1.WriteEventsRequest, written *consentv1.WriteEventsResponse,
 ) error {
@@ -141,9 +142,9 @@ func (s *recordService) checkConfirmations(
 		name := ignored.GetPermission()
 		if p := target.tenant.Policy.Permission(name); p != nil && p.ConfirmByReference {
 			bad.Add(fmt.Sprintf("events[%d]", ignored.GetEvent()),
-				rpcerror.Invalid("evidence.reference", "can't tell which consent to %s this double "+
-					"opt-in confirms: set evidence.reference to the sign-up form's id, or set "+
-					"occurred_at", name))
+				rpcerror.Invalid("evidence.reference", "can't tell which consent to %s this "+
+					"double opt-in confirms: set evidence.reference to the sign-up form's id, or "+
+					"set occurred_at", name))
 		}
 	}
 

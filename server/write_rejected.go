@@ -25,7 +25,8 @@ import (
 
 // A mistake in one event must not discard the opt-outs beside it. So the server records the valid
 // blocking events of a rejected write by themselves, and then fails the call. It leaves out
-// erasures, which can't be undone. A write that meets a full disk is split earlier: see write_partial.go.
+// erasures, which can't be undone. A write that meets a full disk is split earlier: see
+// write_partial.go.
 
 // isRejection reports whether a write failed because of what it contains, so that its opt-outs
 // alone may succeed. After an outage or a timeout, they would fail too.

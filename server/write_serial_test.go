@@ -67,8 +67,8 @@ func TestWritesAreSerializable(t *testing.T) {
 // statement is an event as the oracle sees it.
 type statement struct {
 	reference string // empty for an opt-out
-	// daysAgo is the event's own time. Zero stands for the present, whose events are ordered as their
-	// calls are.
+	// daysAgo is the event's own time. Zero stands for the present, whose events are ordered as
+	// their calls are.
 	daysAgo int
 	// isUntimed marks a consent with neither a time nor a request id.
 	isUntimed bool
@@ -106,8 +106,8 @@ func oracleAllows(statements []statement) bool {
 	return allows()
 }
 
-// hasSerialOrder reports whether the oracle gives the answer if the remaining calls follow the given
-// statements in some order. A call can't precede one that had ended before it began.
+// hasSerialOrder reports whether the oracle gives the answer if the remaining calls follow the
+// given statements in some order. A call can't precede one that had ended before it began.
 func hasSerialOrder(done []statement, remaining []*serialCall, answer bool) bool {
 	if len(remaining) == 0 {
 		return oracleAllows(done) == answer
@@ -206,7 +206,9 @@ func (p *serialPerson) throughAnyEntrance(e *consentv1.Event, s statement) *seri
 	case entrance == 1 || entrance == 2:
 		isLive := entrance == 2
 		call.name = fmt.Sprintf("%s in an import, live: %t", name, isLive)
-		call.send = func(ctx context.Context, r *replica) error { return sendAsRow(ctx, r, e, isLive) }
+		call.send = func(ctx context.Context, r *replica) error {
+			return sendAsRow(ctx, r, e, isLive)
+		}
 	default:
 		return p.write(name, withRequestID(0, e), s)
 	}
@@ -280,7 +282,8 @@ func (p *serialPerson) String() string {
 	return text.String()
 }
 
-// sendAsForm records a consent or a withdrawal as a form. A choice without effect is acknowledged too.
+// sendAsForm records a consent or a withdrawal as a form. A choice without effect is acknowledged
+// too.
 func sendAsForm(ctx context.Context, r *replica, e *consentv1.Event) error {
 	form := &consentv1.RecordFormRequest{
 		Subject:     e.GetSubject(),

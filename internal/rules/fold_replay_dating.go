@@ -308,9 +308,9 @@ func (s *statements) firstWithKeyOf(part *event.Event) original {
 	first := &s.events[index]
 	inHistory := s.own(index)
 
-	// If the first event in the history can't be a replay, trust its time, even if another id has an
-	// earlier occurrence. The exceptions are an invalid consent, and a proof that merely refers to
-	// the consent.
+	// If the first event in the history can't be a replay, trust its time, even if another id has
+	// an earlier occurrence. The exceptions are an invalid consent, and a proof that merely refers
+	// to the consent.
 	if first.Kind == part.Kind && !first.IsDenial() && !first.LacksTime() && !first.Unique {
 		return inHistory
 	}

@@ -78,14 +78,15 @@ type WriteCommand struct {
 	// encoded under FirstRules.
 	Caller string
 
-	// Request describes the request that the events come from. It needs TenthRules unless it is zero.
+	// Request describes the request that the events come from. It needs TenthRules unless it is
+	// zero.
 	Request Request
 }
 
 // Request describes a request as its caller sent it.
 type Request struct {
-	// Digest distinguishes a retry from another request with the same id. If it is zero, the hash of
-	// the command's events does.
+	// Digest distinguishes a retry from another request with the same id. If it is zero, the hash
+	// of the command's events does.
 	Digest [16]byte
 	// Copies is the number of events at the command's end that the caller didn't send, because they
 	// are copies for its other ids.

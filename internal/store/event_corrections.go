@@ -10,10 +10,10 @@ import (
 	"github.com/consentd/consentd/internal/rules/policy"
 )
 
-// Some events can be read correctly only in the light of the person's record. For example, a consent
-// without a time may have waited in a retry loop while the person opted out. This file corrects such
-// events while their write is applied, where every earlier write is visible. A server that read the
-// record before it proposed the write would miss a concurrent opt-out.
+// Some events can be read correctly only in the light of the person's record. For example, a
+// consent without a time may have waited in a retry loop while the person opted out. This file
+// corrects such events while their write is applied, where every earlier write is visible. A server
+// that read the record before it proposed the write would miss a concurrent opt-out.
 //
 // The corrected event is stored, so a later change of these rules leaves its meaning alone.
 
@@ -212,8 +212,8 @@ func (c *eventCorrector) firstUse(key Key, part *event.Event) (first consent.Tim
 	return first
 }
 
-// correctsUndoneImport reports whether the event takes the place of one whose import was undone, for
-// example because its times were misread. After an opt-out, the event remains a replay.
+// correctsUndoneImport reports whether the event takes the place of one whose import was undone,
+// for example because its times were misread. After an opt-out, the event remains a replay.
 func (c *eventCorrector) correctsUndoneImport() bool {
 	if !c.event.Unique || len(c.event.Scope.Permissions) == 0 {
 		return false
@@ -260,10 +260,10 @@ func acceptCorrections(txn *entryTxn, key Key, s *pendingSubject, t *policy.Tena
 
 // firstArrivalOfOptOut returns the time for an opt-out from a fast clock that is resent, or zero.
 //
-// Anna's phone is six seconds ahead. She opts out, and consents again two seconds later. Both events
-// are dated on arrival. When a sync resends the opt-out with the phone's time, it would cancel the
-// consent. So it gets the time of its first copy, provided that everything that she has allowed
-// since is later by the sender's times too.
+// Anna's phone is six seconds ahead. She opts out, and consents again two seconds later. Both
+// events are dated on arrival. When a sync resends the opt-out with the phone's time, it would
+// cancel the consent. So it gets the time of its first copy, provided that everything that she has
+// allowed since is later by the sender's times too.
 func (c *eventCorrector) firstArrivalOfOptOut() (first consent.Time) {
 	ev := c.event
 	sentAt := ev.SentAt()
@@ -342,11 +342,11 @@ func retractionTargetsOf(history []event.Event) (targets retractionTargets) {
 }
 
 // renewIfRetracted moves a blocking event that equals a retracted one by a millisecond, and reports
-// whether it did. Anna's real opt-out may have been retracted along with the wrong ones, and resending
-// it must deny.
+// whether it did. Anna's real opt-out may have been retracted along with the wrong ones, and
+// resending it must deny.
 //
-// An erasure stays retracted, because it couldn't be undone again. So do undated events and the rows
-// of a file, because importing a list again must not undo a repair.
+// An erasure stays retracted, because it couldn't be undone again. So do undated events and the
+// rows of a file, because importing a list again must not undo a repair.
 func (w *eventWriter) renewIfRetracted(f *eventFold, retracted retractionTargets) bool {
 	ev := f.event()
 	isFile := w.write.Import && !w.write.Request.IsLive

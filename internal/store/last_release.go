@@ -11,8 +11,8 @@ import (
 )
 
 // Until all replicas are upgraded, they apply commands as 0.13.0 does, which corrects no event and
-// doesn't know Event.Unique. A write is then previewed under the newest rules, and proposed with the
-// corrections that the preview has made.
+// doesn't know Event.Unique. A write is then previewed under the newest rules, and proposed with
+// the corrections that the preview has made.
 
 // isLastRelease reports whether the current command has the rules of 0.13.0 or earlier ones.
 func (txn *entryTxn) isLastRelease() bool { return txn.rules < version.TenthRules }
@@ -103,7 +103,8 @@ func backdateReplays(txn *entryTxn, write *WriteCommand, corrections []correctio
 
 		history, storedTime := possibleOriginals(txn, key, events)
 		foldCtx := rules.FoldContext{StoredTime: storedTime}
-		for i, at := range foldCtx.OriginalTimes(history, events, txn.subject(key).served(), &tenant) {
+		record := txn.subject(key).served()
+		for i, at := range foldCtx.OriginalTimes(history, events, record, &tenant) {
 			if at < events[i].OccurredAt {
 				corrections[ofSubject[i]].at = at
 			}

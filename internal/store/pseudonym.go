@@ -58,7 +58,8 @@ func (p Pseudonymizer) hash(text []byte) Key {
 // digestText is the domain separator of Digest.
 const digestText = "consentd request, version 1"
 
-// Digest returns the Request.Digest of an encoded request. It is keyed, because the request has ids.
+// Digest returns the Request.Digest of an encoded request. It is keyed, because the request has
+// ids.
 func (p Pseudonymizer) Digest(request []byte) [16]byte {
 	return [16]byte(appendKey(nil, p.hash(append([]byte(digestText), request...))))
 }

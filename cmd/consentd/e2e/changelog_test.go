@@ -20,8 +20,8 @@ func TestStepForRevivedConsents(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "jq")
 
-	// An event is "KIND [PERMISSION [REFERENCE]]", and its day is its position. The prefix "-" marks
-	// a retracted event. want has the positions of the selected events.
+	// An event is "KIND [PERMISSION [REFERENCE]]", and its day is its position. The prefix "-"
+	// marks a retracted event. want has the positions of the selected events.
 	people := []struct{ name, history, want string }{
 		{"withdrawn", "GRANTED ads f/1, WITHDRAWN ads, GRANTED ads f/1, GRANTED ads f/1", "3 4"},
 		{"refused", "GRANTED ads f/1, REFUSED ads, GRANTED ads f/1", "3"},

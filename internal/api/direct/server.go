@@ -52,7 +52,8 @@ func (s *Server) Intercept(next grpc.StreamServerInterceptor) grpc.StreamServerI
 			defer s.streams.Delete(key)
 
 			// Send the headers now, because a client that only filters lists never sends a check.
-			_ = stream.SendHeader(metadata.Pairs(header, key)) // an error surfaces on the first read
+			// An error surfaces on the first read.
+			_ = stream.SendHeader(metadata.Pairs(header, key))
 		}
 		return next(service, stream, info, handler)
 	}

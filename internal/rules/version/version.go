@@ -56,8 +56,8 @@ const (
 	// record format are the same as in EighthRules.
 	NinthRules Rules = 8
 	// TenthRules correct a write's events while they apply it, and recognize a retry by a digest of
-	// its request. They added the event fields Unique, Lead and OfMinor. Events without these fields
-	// fold as before, so no record needs a refold.
+	// its request. They added the event fields Unique, Lead and OfMinor. Events without these
+	// fields fold as before, so no record needs a refold.
 	TenthRules Rules = 9
 
 	// OldestRules is the version of the previous release. All replicas must support it, and this

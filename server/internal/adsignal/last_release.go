@@ -8,9 +8,9 @@ import (
 	"github.com/consentd/consentd/server/internal/convert"
 )
 
-// MayBeRetried reports whether a write only repeats recorded events. The rules of 0.13.0 recognize a
-// retry by its events. But a retry derives them from a history that includes its first attempt, so
-// they differ, and the store takes the request id for a reused one.
+// MayBeRetried reports whether a write only repeats recorded events. The rules of 0.13.0 recognize
+// a retry by its events. But a retry derives them from a history that includes its first attempt,
+// so they differ, and the store takes the request id for a reused one.
 func (h *History) MayBeRetried(w *backend.Write) bool {
 	sentAt := w.RequestID.Time() - convert.ClockSkew
 	return !slices.ContainsFunc(w.Events, func(sent event.SubjectEvent) bool {

@@ -85,6 +85,14 @@ func (r *request) describeEffect(
 // askedFor returns the event that the person asked for. A consent follows its revocations.
 func askedFor(events []*consentv1.Event) *consentv1.Event { return events[len(events)-1] }
 
+// repeatsReference reports whether the server has ignored an event because of its reference.
+func repeatsReference(reply *consentv1.WriteEventsResponse) bool {
+	return slices.ContainsFunc(reply.GetIgnoredConsents(), func(c *consentv1.IgnoredConsent) bool {
+		return c.GetCause() == consentv1.IgnoredCause_IGNORED_CAUSE_ENDED_REFERENCE ||
+			c.GetCause() == consentv1.IgnoredCause_IGNORED_CAUSE_REUSED_REFERENCE
+	})
+}
+
 // findCaveat returns the reason why the event that the person asked for falls short, or nil. A
 // repeated opt-out changes nothing, but is in effect.
 func (e *effect) findCaveat(
@@ -93,7 +101,7 @@ func (e *effect) findCaveat(
 	switch {
 	case len(e.Reply.GetStillRetracted()) > 0:
 		return sameAsCorrected
-	case len(e.Reply.GetIgnoredConsents()) > 0:
+	case repeatsReference(e.Reply):
 		return proofUsedBefore
 	}
 
@@ -163,12 +171,10 @@ var (
 		"Dieser Eintrag wurde inzwischen als falsch markiert.",
 	)
 	proofUsedBefore = noEffect(
-		"This ticket or file was already used before a later restriction, opt-out or bounce, so "+
-			"this counts as a repeat of the old request. If it is new, enter its own ticket or "+
-			"file.",
-		"Dieses Ticket oder Aktenzeichen wurde schon vor einer späteren Einschränkung, einem "+
-			"Widerspruch oder Rückläufer verwendet. Deshalb gilt das als Wiederholung des alten "+
-			"Anliegens. Ist es neu, bitte sein eigenes Ticket oder Aktenzeichen angeben.",
+		"This ticket or file was already used, so this counts as a repeat of the old request. If "+
+			"it is new, enter its own ticket or file.",
+		"Dieses Ticket oder Aktenzeichen wurde schon verwendet. Deshalb gilt das als Wiederholung "+
+			"des alten Anliegens. Ist es neu, bitte sein eigenes Ticket oder Aktenzeichen angeben.",
 	)
 	restrictionIsNewer = noEffect(
 		"The data stays restricted, because the restriction is newer than this end. A day "+

@@ -328,7 +328,7 @@ func TestUnusableProofOfAConsent(t *testing.T) {
 	path := b.find(anna).path + "/record/again"
 
 	for proof, want := range map[string]string{
-		ended.GetEvidence().GetReference(): "belongs to a consent that has ended",
+		ended.GetEvidence().GetReference(): "belongs to an earlier consent",
 		"inbox/" + anna:                    "must not contain the person",
 	} {
 		b.post(path, http.StatusBadRequest, url.Values{

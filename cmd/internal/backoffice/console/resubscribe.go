@@ -144,10 +144,10 @@ func (r *request) deniedOnceConfirmed(given *consentv1.Event) ([]*consentv1.Comp
 	}
 
 	// The revocations would apply although the consent doesn't.
-	if len(reply.GetIgnoredConsents()) > 0 {
+	if repeatsReference(reply) {
 		return nil, r.mistake("proof",
-			"This ticket or file belongs to a consent that has ended: enter the new one's",
-			"Dieses Ticket oder Aktenzeichen gehört zu einer beendeten Einwilligung: bitte "+
+			"This ticket or file belongs to an earlier consent: enter the new one's",
+			"Dieses Ticket oder Aktenzeichen gehört zu einer früheren Einwilligung: bitte "+
 				"das der neuen angeben")
 	}
 	return denied(reply, given), nil

@@ -30,7 +30,8 @@ func TestMixedVersionHistories(t *testing.T) {
 			events[i] = randomEvent(random, began.Add(time.Duration(40*batch+i)*time.Second))
 		}
 
-		// The last release rejects the retry of a write that this release has corrected and recorded.
+		// The last release rejects the retry of a write that this release has corrected and
+		// recorded.
 		_, err := sdk.Write(t.Context(), &consentv1.WriteEventsRequest{Events: events})
 		if err != nil && !errors.Is(err, consent.ErrRequestReused) {
 			t.Fatal(err)

@@ -12,8 +12,9 @@ import (
 func importSignUps(t *testing.T, addr, list string, flags ...string) clitest.Result {
 	t.Helper()
 	args := []string{
-		"import", clitest.WriteFile(t, "list.csv", "email,"+list), "--permission", "newsletter/phone",
-		"--all-rows", "granted", "--method", "web_form", "--source", "shop", "--notice-version", "3",
+		"import", clitest.WriteFile(t, "list.csv", "email,"+list),
+		"--permission", "newsletter/phone", "--all-rows", "granted",
+		"--method", "web_form", "--source", "shop", "--notice-version", "3",
 	}
 	return clitest.Ask(t, addr, append(args, flags...)...)
 }
@@ -55,8 +56,8 @@ func TestImportNamesIgnoredResubscribers(t *testing.T) {
 	wantAnswer(t, addr, "CONSENT")
 }
 
-// TestProofOfAWholeList subscribes a person again under one --proof, and moves the history to another
-// server.
+// TestProofOfAWholeList subscribes a person again under one --proof, and moves the history to
+// another server.
 func TestProofOfAWholeList(t *testing.T) {
 	t.Parallel()
 	addr, other := clitest.StartServer(t), clitest.StartServer(t)

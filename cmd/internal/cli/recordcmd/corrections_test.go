@@ -133,7 +133,8 @@ func TestIgnoredFormKeepsItsStart(t *testing.T) {
 	d.run("import", clitest.WriteFile(t, "list.csv", "email\nanna@example.com\n"),
 		"--permission", "news/email", "--all-rows", "granted", "--at", "2024-02-01",
 		"--method", "web_form", "--source", "web", "--proof", "forms/1")
-	for _, rest := range []string{"valid_from=" + nextYear, "--at " + time.Now().Format(time.RFC3339)} {
+	now := time.Now().Format(time.RFC3339Nano)
+	for _, rest := range []string{"valid_from=" + nextYear, "--at " + now} {
 		line := "record grant anna@example.com --tenant desk" + signUp + " " + rest
 		clitest.MustBeIgnored(t, d.addr, strings.Fields(line)...)
 	}

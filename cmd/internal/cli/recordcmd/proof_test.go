@@ -49,7 +49,8 @@ purposes:
 			code = cli.ExitFailed // the repeated consent is ignored
 		}
 		if got.Code != code || !hasMessage {
-			t.Errorf("record grant %s = %+v, want exit code %d and %q", tt.grant, got, code, tt.want)
+			t.Errorf("record grant %s = %+v, want exit code %d and %q",
+				tt.grant, got, code, tt.want)
 		}
 		if found == nil {
 			continue
