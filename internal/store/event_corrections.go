@@ -273,10 +273,13 @@ func (c *eventCorrector) firstArrivalOfOptOut() (first consent.Time) {
 
 	// Only events from shortly before the sender's time can have been moved back from it.
 	from := max(sentAt-event.MaxClockSkew, event.MinTime)
-	if c.subject.record.Newest() < from {
+	if len(c.subject.changes) > maxRecentEvents || !c.hasConsentAfter(from) {
 		return 0
 	}
 	recent := c.eventsBetween(c.key, from, sentAt)
+	if len(recent) > maxRecentEvents {
+		return 0
+	}
 	for _, known := range recent {
 		if known.IsOptOut() && known.Lead != 0 && known.OccurredAt+known.Lead == sentAt {
 			first = max(first, known.OccurredAt)
@@ -289,24 +292,41 @@ func (c *eventCorrector) firstArrivalOfOptOut() (first consent.Time) {
 	for _, key := range c.ids()[1:] {
 		recent = append(recent, c.eventsBetween(key, first, sentAt)...)
 	}
+	isIncomplete := len(recent) > maxRecentEvents
 	allowedSince := slices.DeleteFunc(recent, func(e *event.Event) bool {
 		return e.OccurredAt <= first || !e.MayAllow()
 	})
 	isOlder := func(e *event.Event) bool { return e.OccurredAt+e.Lead <= sentAt }
-	if len(allowedSince) == 0 || slices.ContainsFunc(allowedSince, isOlder) {
+	if len(allowedSince) == 0 || isIncomplete || slices.ContainsFunc(allowedSince, isOlder) {
 		return 0
 	}
 	return first
 }
 
-// eventsBetween returns an id's events in a time range, including the entry's.
+// hasConsentAfter reports whether one of the person's ids has a consent that would override the
+// opt-out if that had the given time.
+func (c *eventCorrector) hasConsentAfter(at consent.Time) bool {
+	earlier := *c.event
+	earlier.OccurredAt = at
+	return slices.ContainsFunc(c.ids(), func(key Key) bool {
+		record := c.txn.subject(key).record
+		return record.Newest() > at && len(record.LaterConsents(earlier, c.tenant.Names)) > 0
+	})
+}
+
+// maxRecentEvents limits the events that firstArrivalOfOptOut reads, so that a busy id doesn't slow
+// the log down. With more, the opt-out keeps its later time, which can only deny.
+const maxRecentEvents = 32
+
+// eventsBetween returns an id's events in a time range, including the entry's. It stops once they
+// exceed maxRecentEvents.
 func (c *eventCorrector) eventsBetween(key Key, from, until consent.Time) (events []*event.Event) {
 	anyKind := func(event.Kind) bool { return true }
 	c.txn.eachEventAfterChanges(key, from, anyKind, func(stored *storedEvent) bool {
 		if stored.at <= until {
 			events = append(events, stored.event)
 		}
-		return stored.at <= until
+		return stored.at <= until && len(events) <= maxRecentEvents
 	})
 	return events
 }

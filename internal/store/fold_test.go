@@ -186,7 +186,7 @@ func TestRetractionLasts(t *testing.T) {
 		t.Fatal(err)
 	}
 	check("after a restore", to.store)
-	checkEffects(t, to.write(nthKey(1), mistaken), event.Superseded)
+	checkEffects(t, to.apply(to.importRows(0, nthKey(1), mistaken))[0], event.Superseded)
 	check("after a repeated import", to.store)
 	checkEffects(t, to.write(nthKey(1), eventAt(event.Withdrawn, 0)), event.Applied)
 }

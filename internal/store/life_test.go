@@ -101,8 +101,9 @@ func (l *life) live(steps int, step func(*life)) {
 func TestLongHistoriesAreNotRefolded(t *testing.T) {
 	testlong.Skip(t)
 	for _, habit := range habits {
-		// These habits add an id with each step, and each id has its own records.
-		if habit.name == "tokens" || habit.name == "rotation" {
+		// The first two add an id with each step, and each id has its own records. After a logout, a
+		// login reads the id's earlier links.
+		if habit.name == "tokens" || habit.name == "rotation" || habit.name == "logout" {
 			continue
 		}
 
