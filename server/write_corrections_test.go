@@ -54,6 +54,7 @@ func bornYearsAgo(years int) *consentv1.Attributes {
 }
 
 func (s *syncTarget) removedChannel(t *testing.T, remove func()) {
+	t.Helper()
 	optOut := func(subject string, days int) *consentv1.Event {
 		return noOn(subject, withdrawnKind, days, "news/daily")
 	}

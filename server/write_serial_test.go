@@ -29,7 +29,7 @@ func TestWritesAreSerializable(t *testing.T) {
 	leader.put(t, "purposes: {ads: {profiling_for_marketing: true, bases: [consent]}}")
 	followers[0].link.SetRoundTrip(10 * time.Millisecond)
 	followers[1].link.SetRoundTrip(80 * time.Millisecond)
-	replicas := append(followers, leader)
+	replicas := []*replica{leader, followers[0], followers[1]}
 
 	seed := testcrash.Seed(t)
 	all := make([]*serialPerson, people)
@@ -257,6 +257,7 @@ func (p *serialPerson) changeOfMind() []*serialCall {
 
 // run makes the calls of all clients.
 func (p *serialPerson) run(t *testing.T) {
+	t.Helper()
 	var clients sync.WaitGroup
 	for _, calls := range p.clients {
 		p.calls = append(p.calls, calls...)

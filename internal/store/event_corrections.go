@@ -146,10 +146,11 @@ func (c *eventCorrector) correctConsent(request Request) (fix correction) {
 	ev, names := c.event, c.tenant.Names
 	lacksTime := ev.OccurredAt == 0 && request.IsUntimed
 	isUnidentified := ev.Evidence.Reference == "" && (ev.OccurredAt == 0 || ev.Stamped)
+	mayBeOlder := lacksTime || isUnidentified
 
 	for _, p := range c.permissions() {
 		fix.at = earliest(fix.at, c.firstUseUnderFormerName(p))
-		if !(lacksTime || isUnidentified) || !c.person().HasStandingOptOut(p) {
+		if !mayBeOlder || !c.person().HasStandingOptOut(p) {
 			continue
 		}
 
