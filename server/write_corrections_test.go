@@ -36,6 +36,8 @@ func TestWritesDenyOnlyWhomTheyShould(t *testing.T) {
 		s.removedChannel(t, func() { leader.put(t, fmt.Sprintf(correctionPolicy, "")) })
 	})
 	t.Run("fast phone", s.fastPhones)
+	t.Run("other opt-out of a fast phone", s.otherOptOutOfFastPhone)
+	t.Run("slow clock within a write", s.slowClockWithinWrite)
 	t.Run("retracted erasure", s.retractedErasures)
 	t.Run("rejected refusal", s.rejectedRefusal)
 	t.Run("rejected signal", s.rejectedSignal)
@@ -95,6 +97,33 @@ func (s *syncTarget) fastPhones(t *testing.T) {
 		}
 		s.send(t, events(choices...))
 		s.want(t, subject, "ads", endsWithConsent)
+	}
+}
+
+// otherOptOutOfFastPhone sends an objection with the time of an earlier withdrawal. It is no
+// resend.
+func (s *syncTarget) otherOptOutOfFastPhone(t *testing.T) {
+	b, at := banner{s.next(), t}, time.Now().Add(30*time.Second)
+	b.send(occurred(noOn("olga", withdrawnKind, 0, "news/weekly"), at))
+	b.send(occurred(yesOn("olga", "app/1", 0), at.Add(time.Minute)))
+	b.send(occurred(noOn("olga", consentv1.EventKind_EVENT_KIND_OBJECTED, 0, "ads"), at))
+	s.want(t, "olga", "ads", false)
+}
+
+// slowClockWithinWrite sends a consent without a time, and then an opt-out from a slow clock.
+func (s *syncTarget) slowClockWithinWrite(t *testing.T) {
+	const erased = consentv1.EventKind_EVENT_KIND_ERASED
+	for _, kind := range []consentv1.EventKind{withdrawnKind, erased} {
+		subject := kind.String()
+		optOut := occurred(noOn(subject, kind, 0), time.Now().Add(-2*time.Second))
+		s.send(t, withRequestID(0, yesOn(subject, "forms/1", 0), optOut))
+		s.want(t, subject, "ads", false)
+
+		subject += "-linked"
+		optOut.Subject = subject
+		s.send(t, withRequestID(0,
+			yesOn(subject, "forms/1", 0), linkOf(subject, subject+"-2"), optOut))
+		s.want(t, subject, "ads", false)
 	}
 }
 

@@ -82,7 +82,7 @@ func ignoredText(kind event.Kind, cause rules.IgnoredCause) string {
 	case cause == rules.SkewedClock:
 		return "the consent is ignored, because it is dated less than ten seconds after an " +
 			"opt-out, which may be clock skew: if the person did consent again, use " +
-			"'consentd record grant'"
+			"'consentd record grant' with --at"
 	case cause == rules.EndedSignUp:
 		return "the confirmation is ignored, because an opt-out has ended the sign-up, or " +
 			"confirm_within has passed: if the person confirmed earlier, send that time, and " +
@@ -92,7 +92,7 @@ func ignoredText(kind event.Kind, cause rules.IgnoredCause) string {
 			"its time, or the reference of the sign-up"
 	case kind == event.Confirmed:
 		return "the confirmation is ignored, because its reference belongs to an earlier sign-up " +
-			"or confirmation: send the reference of the latest sign-up"
+			"or confirmation: if the person has confirmed the latest sign-up, send its reference"
 	case kind.Lifts():
 		return "the revocation is ignored, because its reference was already used before an " +
 			"opt-out or another blocking event: if it is new, send a new reference"

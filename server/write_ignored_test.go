@@ -16,7 +16,12 @@ const renewalPolicy = `
 purposes:
   ads: {profiling_for_marketing: true, bases: [consent]}
   offers: {direct_marketing: true, bases: [consent], expires_after: 60d}
-  digest: {direct_marketing: true, double_opt_in: true, bases: [consent], channels: {email: }}
+  digest:
+    direct_marketing: true
+    double_opt_in: true
+    confirm_within: 3d
+    bases: [consent]
+    channels: {email: }
 `
 
 const (
@@ -42,6 +47,10 @@ func TestCallersLearnWhatWasIgnored(t *testing.T) {
 	t.Run("ordinary syncs", s.quietSyncs)
 	t.Run("every order of arrival", s.everyOrderOfArrival)
 	t.Run("corrected consent", s.correctedConsents)
+	t.Run("lapsed sign-up", s.lapsedSignUp)
+	t.Run("retried confirmation", s.retriedConfirmation)
+	t.Run("reference of a proof", s.referenceOfProof)
+	t.Run("ignored resends", s.ignoredResends)
 }
 
 func (s *syncTarget) ignoredRenewals(t *testing.T) {
@@ -180,4 +189,69 @@ func (s *syncTarget) correctedConsents(t *testing.T) {
 		provenOn("emil", grantedKind, "forms/1", 5, "offers"))
 	wantIgnored(t, reply.GetIgnoredConsents(), endedReference)
 	s.want(t, "emil", "offers", false)
+}
+
+func (s *syncTarget) lapsedSignUp(t *testing.T) {
+	first := provenOn("gert", grantedKind, "signup", 20, "digest/email")
+	s.writeEach(t, first)
+
+	_, err := s.next().records.RecordForm(background(t), &consentv1.RecordFormRequest{
+		Subject:     "gert",
+		SubmittedAt: ago(0),
+		Evidence:    first.GetEvidence(),
+		Granted:     []string{"digest/email"},
+	})
+	wantError(t, err, codes.FailedPrecondition, "NO_EFFECT")
+
+	row := s.importRow(t, false, provenOn("gert", confirmedKind, "signup", 1, "digest/email"))
+	wantIgnored(t, row.GetIgnoredConsents(), endedSignUp)
+	wantError(t, status.ErrorProto(row.GetStatus()), codes.FailedPrecondition, "NO_EFFECT")
+}
+
+func (s *syncTarget) retriedConfirmation(t *testing.T) {
+	s.writeEach(t, provenOn("hanna", grantedKind, "forms/1", 1, "digest/email"))
+	request := withRequestID(0, provenOn("hanna", confirmedKind, "forms/1", 0, "digest/email"))
+	banner{s.next(), t}.waitPast(s.send(t, request).GetStamp())
+
+	s.writeEach(t, noOn("hanna", withdrawnKind, 0, "digest/email"))
+	wantIgnored(t, s.send(t, request).GetIgnoredConsents())
+}
+
+// referenceOfProof resends a consent whose reference was added to it later.
+func (s *syncTarget) referenceOfProof(t *testing.T) {
+	proof := provenOn("ida", consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED, "forms/1", 9, "ads")
+	for _, order := range [][]*consentv1.Event{
+		{yesOn("ida", "", 10), proof, withdrawalOn("ida", 8), yesOn("ida", "forms/1", 1)},
+		{yesOn("jan", "", 10), yesOn("jan", "forms/1", 1), withdrawalOn("jan", 8), proof},
+	} {
+		proof.Subject = order[0].GetSubject()
+		s.writeEach(t, order...)
+		s.want(t, proof.GetSubject(), "ads", false)
+	}
+}
+
+// ignoredResends syncs a withdrawn consent with a new time each night. No copy may be stored, or it
+// would become the original if that is retracted.
+func (s *syncTarget) ignoredResends(t *testing.T) {
+	s.writeEach(t, yesOn("kai", "forms/1", 90), withdrawalOn("kai", 40))
+	for days := 9; days > 0; days -= 3 {
+		s.writeEach(t, yesOn("kai", "forms/1", days))
+		s.importRow(t, false, yesOn("kai", "forms/1", days-1))
+	}
+
+	history := s.history(t, "kai")
+	if len(history) != 2 {
+		t.Errorf("history = %v, want only the consent and the withdrawal", history)
+	}
+	s.writeEach(t, retraction("kai", history[0]))
+	s.want(t, "kai", "ads", false)
+
+	const restricted = consentv1.EventKind_EVENT_KIND_RESTRICTED
+	lift := func(days int) *consentv1.Event {
+		return provenOn("lea", consentv1.EventKind_EVENT_KIND_UNRESTRICTED, "tickets/1", days)
+	}
+	s.writeEach(t, yesOn("lea", "forms/1", 90), provenOn("lea", restricted, "", 10), lift(9),
+		provenOn("lea", restricted, "", 8), lift(1))
+	s.writeEach(t, retraction("lea", s.history(t, "lea")[2]))
+	s.want(t, "lea", "ads", false)
 }

@@ -196,9 +196,9 @@ func isBetterOriginal(ev, current *event.Event) bool {
 		return e.Kind == event.Granted && !e.IsDenial() && !e.LacksTime()
 	}
 	if isDatedConsent(ev) != isDatedConsent(current) {
-		// A proof never displaces a consent with an explicit time, even if the proof is older.
+		// A proof never displaces a consent whose time is trusted, even if the proof is older.
 		// Replays must merge into that consent.
-		if ev.Kind == event.EvidenceAdded {
+		if ev.Kind == event.EvidenceAdded && !current.Unique {
 			return false
 		}
 		if ev.OccurredAt == current.OccurredAt {

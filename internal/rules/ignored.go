@@ -50,9 +50,10 @@ func (r Record) WhyIgnored(
 	}
 	blockedAt := r.BlockedAt(p, t.Names)
 	isOverridden := sent.OccurredAt != 0 && w.OccurredAt <= blockedAt
+	isBlockedSince := w.Kind == event.Confirmed && now < blockedAt // for example, before a retry
 
 	switch {
-	case isOverridden:
+	case isOverridden, isBlockedSince:
 		return NotIgnored
 	case w.Kind == event.Confirmed:
 		return w.whyConfirmationIsIgnored(p, blockedAt)
@@ -116,7 +117,7 @@ func (w *writtenEvent) whyConsentIsIgnored(
 	}
 
 	hasEnded := blockedAt != 0 && latest.at <= blockedAt && !w.decide(p, w.record).Allowed
-	hasEndedReference := firstUse != 0 && firstUse <= blockedAt
+	hasEndedReference := firstUse != 0 && firstUse <= blockedAt && firstUse < w.OccurredAt
 	switch {
 	case hasEnded && (hasEndedReference || !w.LacksTime()):
 		return EndedReference
@@ -144,6 +145,7 @@ func (w *writtenEvent) renewsInVain(p *policy.Permission, latest grant) bool {
 	// The first copy of a consent from a fast clock is dated on arrival, so allow for that skew.
 	isLater := !w.LacksTime() && w.OccurredAt-latest.at > event.MaxClockSkew
 	hasEnd := p.Once || p.ExpiresAfter != 0 || p.DormantAfter != 0 || w.Terms.ExpiresAt != 0
+	mayLapse := p.DoubleOptIn && p.ConfirmWithin != 0 && latest.confirmedAt == 0
 
 	switch {
 	case expected.Allowed && !actual.Allowed:
@@ -151,7 +153,7 @@ func (w *writtenEvent) renewsInVain(p *policy.Permission, latest grant) bool {
 	case latest.at == 0:
 		return false
 	default:
-		return w.Evidence.NoticeVersion > latest.notice || (isLater && hasEnd)
+		return w.Evidence.NoticeVersion > latest.notice || (isLater && (hasEnd || mayLapse))
 	}
 }
 

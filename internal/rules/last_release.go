@@ -8,9 +8,9 @@ import (
 	"github.com/consentd/consentd/internal/rules/policy"
 )
 
-// OriginalTimes returns the time with which each of the Unique events must be written for the rules
-// of 0.13.0, which trust an explicit time. history has the events that they may repeat, and r is
-// the record after their write.
+// OriginalTimes returns the time from which each of the Unique events may apply under the rules of
+// 0.13.0, which would trust its own. history has the events that they may repeat, and r is the
+// record after their write.
 func (c *FoldContext) OriginalTimes(
 	history, events []event.Event, r Record, t *policy.Tenant,
 ) []consent.Time {

@@ -107,7 +107,7 @@ func refSteps(p *policy.Permission, history []event.Event) []refStep {
 				!other.Undated
 			isFirst := other.OccurredAt < first.OccurredAt
 			if other.Kind == e.Kind && (isFirst || isDated && other.OccurredAt == first.OccurredAt) {
-				first.OccurredAt, hasTime = other.OccurredAt, isDated
+				first.OccurredAt, hasTime = other.OccurredAt, isDated && !other.Unique
 			}
 		}
 		for _, proof := range history { // earlier evidence may reference the form

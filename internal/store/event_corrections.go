@@ -21,6 +21,7 @@ import (
 type correction struct {
 	at        consent.Time // the event's new time, or zero
 	isUndated bool         // the event may precede an opt-out, and so must not override one
+	isReplay  bool         // the event counts as one without its own time
 	isShared  bool         // the event applies from its own time, although it repeats a reference
 	isDropped bool         // the event isn't written at all
 }
@@ -32,10 +33,11 @@ func (c correction) applyTo(ev *event.Event) {
 		ev.OccurredAt = c.at
 		ev.MovedBy = 0
 	}
+	ev.Stamped = ev.Stamped || c.isReplay
 	if c.isUndated {
 		ev.Undated, ev.Stamped = true, false
 	}
-	if c.isUndated || c.isShared {
+	if c.isUndated || c.isReplay || c.isShared {
 		ev.Unique = false
 	}
 }
@@ -73,6 +75,10 @@ func (w *eventWriter) correct(f *eventFold, s *pendingSubject) (c correction) {
 	case ev.Kind == event.AttributesSet:
 		// The fold takes no undated event for a new order.
 		c.isUndated = s.record.PrecedesErasure(ev)
+	}
+
+	if c == (correction{}) && w.tenant.Policy != nil {
+		c.isReplay = corrector.repeatsEndedEvent()
 	}
 
 	c.applyTo(ev)
@@ -213,6 +219,75 @@ func (c *eventCorrector) firstUse(key Key, part *event.Event) (first consent.Tim
 	return first
 }
 
+// repeatsEndedEvent reports whether a Unique event repeats one that a blocking event has ended. The
+// fold would only backdate it. It would then grow the history with each sync, and would apply from
+// its own time if the original were retracted.
+func (c *eventCorrector) repeatsEndedEvent() bool {
+	ev := c.event
+	if !ev.Unique || ev.Stamped {
+		return false
+	}
+
+	for _, part := range ev.SplitByPermission() {
+		// The record doesn't show what a revocation has lifted, so any repeat of one counts.
+		endedAt := ev.OccurredAt - 1
+		if !ev.Kind.Lifts() {
+			endedAt = c.blockedAfterPossibleUse(&part)
+		}
+		if endedAt == 0 || endedAt >= ev.OccurredAt {
+			continue
+		}
+
+		isOriginal := func(key Key) bool { return c.hasValidUse(key, &part, endedAt) }
+		if slices.ContainsFunc(c.ids(), isOriginal) {
+			return true
+		}
+	}
+	return false
+}
+
+// blockedAfterPossibleUse returns the time of the latest blocking event for a consent or a
+// confirmation, or zero if the records show that its reference wasn't used before that.
+func (c *eventCorrector) blockedAfterPossibleUse(part *event.Event) consent.Time {
+	p := c.tenant.Policy.Permission(part.FirstPermission())
+	if p == nil {
+		return 0
+	}
+
+	at := c.person().BlockedAt(p, c.tenant.Names)
+	mayHaveUsed := func(key Key) bool {
+		return c.txn.subject(key).record.MayHaveSubmitted(p.ID, part.Evidence.Reference, at)
+	}
+	if at == 0 || !slices.ContainsFunc(c.ids(), mayHaveUsed) {
+		return 0
+	}
+	return at
+}
+
+// maxSearched is the length of a history from which hasValidUse doesn't read it.
+const maxSearched = 500
+
+// hasValidUse reports whether an id has an event up to the given time that part repeats, and that
+// isn't retracted. One that was removed counts too.
+func (c *eventCorrector) hasValidUse(key Key, part *event.Event, until consent.Time) bool {
+	s := c.txn.subject(key)
+	if at := c.txn.erasedAt(key, s)(rules.LookupKeyOf(part)); at != 0 && at <= until {
+		return true
+	}
+
+	// A backfill would read a long history for each event, and the fold backdates them anyway.
+	if len(s.changes) > maxRecentEvents || c.txn.countEvents(key, maxSearched) >= maxSearched {
+		return false
+	}
+
+	history := c.txn.historyOf(key, s, part.Kind, event.EvidenceAdded, event.Retracted)
+	retracted := retractionTargetsOf(c.txn.plainEvents(history))
+	return slices.ContainsFunc(history, func(known storedEvent) bool {
+		isUse := known.at <= until && rules.IsReplayOf(part, known.event)
+		return isUse && !retracted.has(known.event)
+	})
+}
+
 // correctsUndoneImport reports whether the event takes the place of one whose import was undone,
 // for example because its times were misread. After an opt-out, the event remains a replay.
 func (c *eventCorrector) correctsUndoneImport() bool {
@@ -282,7 +357,8 @@ func (c *eventCorrector) firstArrivalOfOptOut() (first consent.Time) {
 		return 0
 	}
 	for _, known := range recent {
-		if known.IsOptOut() && known.Lead != 0 && known.OccurredAt+known.Lead == sentAt {
+		hasSameTime := known.Lead != 0 && known.OccurredAt+known.Lead == sentAt
+		if hasSameTime && known.Kind == ev.Kind && known.Objection == ev.Objection {
 			first = max(first, known.OccurredAt)
 		}
 	}

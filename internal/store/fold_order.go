@@ -46,6 +46,7 @@ func (w *eventWriter) foldEvents(linkExists []bool) (effects []event.Effect, def
 		w.foldOldEvents(folds, effects)
 		folds, deferred = w.deferUntimed(folds)
 		putConsentsFirst(folds)
+		putConsentsFirst(deferred)
 	}
 	w.foldEach(folds, effects)
 
@@ -69,20 +70,27 @@ func (w *eventWriter) foldEach(folds []eventFold, effects []event.Effect) {
 
 // deferUntimed splits off the events that allow something and have no time, if the write also has a
 // link or a blocking event with a time. The correction of such an event depends on the person's
-// opt-outs, and a sync may send Anna's consent before the link to her opt-out.
+// opt-outs, and a sync may send Anna's consent before the link to her opt-out. Opt-outs that
+// may have a slow clock are deferred with them, because they must see the consents that they
+// follow.
 func (w *eventWriter) deferUntimed(folds []eventFold) (first, deferred []eventFold) {
 	revealsOptOut := func(f eventFold) bool {
 		return f.event().Kind == event.Linked || (f.event().IsDenial() && f.sentAt != 0)
 	}
-	if !w.correctsEvents() || !slices.ContainsFunc(folds, revealsOptOut) {
+	isUntimed := func(f eventFold) bool {
+		ev := f.event()
+		lacksTime := f.sentAt == 0 || ev.Stamped
+		return lacksTime && !ev.IsDenial() && !ev.Kind.ChangesLinks() && !ev.Kind.Lifts()
+	}
+	hasBoth := slices.ContainsFunc(folds, revealsOptOut) && slices.ContainsFunc(folds, isUntimed)
+	if !w.correctsEvents() || !hasBoth {
 		return folds, nil
 	}
 
 	first = folds[:0]
 	for _, f := range folds {
-		ev := f.event()
-		lacksTime := f.sentAt == 0 || ev.Stamped
-		if lacksTime && !ev.IsDenial() && !ev.Kind.ChangesLinks() && !ev.Kind.Lifts() {
+		mayHaveSlowClock := !w.write.Import && f.event().MayHaveSlowClock(w.txn.now)
+		if isUntimed(f) || mayHaveSlowClock {
 			deferred = append(deferred, f)
 		} else {
 			first = append(first, f)

@@ -38,7 +38,7 @@ func (w *WriteCommand) Uncorrected() *WriteCommand {
 }
 
 // ForLastRelease returns a write that 0.13.0 can apply, with the corrections that the given one
-// would get now. A Unique event that repeats a reference gets the time of its original.
+// would get now. A Unique event that repeats a reference is stamped, which makes it a replay.
 func (s *Store) ForLastRelease(write *WriteCommand, now consent.Time) (*WriteCommand, error) {
 	txn, _, err := s.beginPreview(now)
 	if err != nil {
@@ -54,7 +54,7 @@ func (s *Store) ForLastRelease(write *WriteCommand, now consent.Time) (*WriteCom
 	if err := cmp.Or(txn.err, refused); err != nil {
 		return nil, err
 	}
-	backdateReplays(txn, &previewed, corrections)
+	markReplays(txn, &previewed, corrections)
 
 	plain := write.Uncorrected()
 	events := plain.Events[:0]
@@ -79,9 +79,8 @@ func (s *Store) ForLastRelease(write *WriteCommand, now consent.Time) (*WriteCom
 	return plain, txn.err
 }
 
-// backdateReplays adds the time of its original to the correction of each Unique replay. The
-// transaction has applied the write.
-func backdateReplays(txn *entryTxn, write *WriteCommand, corrections []correction) {
+// markReplays marks the correction of each Unique replay. The transaction has applied the write.
+func markReplays(txn *entryTxn, write *WriteCommand, corrections []correction) {
 	positions := map[Key][]int{}
 	for i := range write.Events {
 		// The rules of 0.13.0 date the replay of a future-dated event themselves, and stamp it.
@@ -106,7 +105,7 @@ func backdateReplays(txn *entryTxn, write *WriteCommand, corrections []correctio
 		record := txn.subject(key).served()
 		for i, at := range foldCtx.OriginalTimes(history, events, record, &tenant) {
 			if at < events[i].OccurredAt {
-				corrections[ofSubject[i]].at = at
+				corrections[ofSubject[i]].isReplay = true
 			}
 		}
 	}

@@ -101,8 +101,8 @@ func (l *life) live(steps int, step func(*life)) {
 func TestLongHistoriesAreNotRefolded(t *testing.T) {
 	testlong.Skip(t)
 	for _, habit := range habits {
-		// The first two add an id with each step, and each id has its own records. After a logout, a
-		// login reads the id's earlier links.
+		// The first two add an id with each step, and each id has its own records. After a logout,
+		// a login reads the id's earlier links.
 		if habit.name == "tokens" || habit.name == "rotation" || habit.name == "logout" {
 			continue
 		}

@@ -2083,11 +2083,11 @@ type ImportRowResult struct {
 	Effects []Effect `protobuf:"varint,2,rep,packed,name=effects,proto3,enum=consent.v1.Effect" json:"effects,omitempty"`
 	// Set if the row was rejected, or its consent was ignored.
 	Status *status.Status `protobuf:"bytes,3,opt,name=status,proto3" json:"status,omitempty"`
-	// As in WriteEventsResponse, but only a live import records such an event again. Empty if status
-	// is set.
+	// As in WriteEventsResponse, but only a live import records such an event again. Empty if the
+	// row was rejected.
 	StillRetracted []*StillRetracted `protobuf:"bytes,4,rep,name=still_retracted,json=stillRetracted,proto3" json:"still_retracted,omitempty"`
-	// As in WriteEventsResponse. A file's row that repeats a reference in vain also gets the status
-	// NO_EFFECT, unless it sets shared_reference.
+	// As in WriteEventsResponse. A file's row also gets the status NO_EFFECT, if the ignored event has
+	// its own time.
 	IgnoredConsents []*IgnoredConsent `protobuf:"bytes,5,rep,name=ignored_consents,json=ignoredConsents,proto3" json:"ignored_consents,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

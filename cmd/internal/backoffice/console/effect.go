@@ -101,7 +101,7 @@ func (e *effect) findCaveat(
 	switch {
 	case len(e.Reply.GetStillRetracted()) > 0:
 		return sameAsCorrected
-	case repeatsReference(e.Reply):
+	case repeatsReference(e.Reply) && asked.GetKind() != consentv1.EventKind_EVENT_KIND_CONFIRMED:
 		return proofUsedBefore
 	}
 

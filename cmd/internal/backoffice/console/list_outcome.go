@@ -143,8 +143,9 @@ type outcomeData struct {
 	Ignored       *importer.IgnoredOptOuts
 	Retracted     []string // the ids of the first RetractedRows
 	RetractedRows int
-	MissedPhones  int // see recordedList.missedPhones
-	LostOptOuts   int // see importer.Counts.LostOptOuts
+	Ineffective   []string // see recordedList.ineffective
+	MissedPhones  int      // see recordedList.missedPhones
+	LostOptOuts   int      // see importer.Counts.LostOptOuts
 
 	Undone    uint64 // number of ids reverted; 0 if it isn't known
 	Later     []importer.LaterRow
@@ -173,6 +174,7 @@ func showRecordedList(r *request, c listCheck, _ *listCheck) error {
 		Ignored:       recorded.ignored,
 		Retracted:     recorded.retracted,
 		RetractedRows: recorded.summary.StillRetracted,
+		Ineffective:   recorded.ineffective,
 		MissedPhones:  recorded.missedPhones,
 		LostOptOuts:   recorded.summary.LostOptOuts,
 		Later:         recorded.later[:min(len(recorded.later), maxLater)],

@@ -36,6 +36,8 @@ type recordedList struct {
 	ignored *importer.IgnoredOptOuts // undated opt-outs that had no effect, or nil
 	// retracted has the ids of the first rows whose opt-outs equal a retracted event.
 	retracted []string
+	// ineffective has the ids of the first rows whose consents the server has ignored.
+	ineffective []string
 	// missedPhones counts the rows whose opt-out isn't recorded for an unreadable phone number.
 	missedPhones int
 	lacksProof   bool // see listResult.LacksProof
@@ -138,6 +140,9 @@ func (c *Console) importList(ctx context.Context, check *listCheck, u *upload, i
 		if len(row.StillRetracted) > 0 && len(into.retracted) < maxLater {
 			first := row.Events[row.StillRetracted[0].GetEvent()]
 			into.retracted = append(into.retracted, first.GetSubject())
+		}
+		if row.HasNoEffect() && len(into.ineffective) < maxLater {
+			into.ineffective = append(into.ineffective, row.Events[0].GetSubject())
 		}
 		if row.MissedPhone != nil {
 			into.missedPhones++

@@ -207,6 +207,21 @@ func TestRetractedOptOutOfListIsReported(t *testing.T) {
 	}
 }
 
+func TestIgnoredResubscriberOfListIsReported(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	b := open(t, c)
+	record := func(cells string) reply {
+		list := "email,consent_date,unsubscribed_at,method,source,proof,notice_version\n" +
+			anna + "," + cells + ",web_form,shop,signup,3\n"
+		return b.record(b.preview(b.uploadAll([2]string{"list.csv", list}), recordAll))
+	}
+	const warning = "Some consents have no effect"
+
+	record("2026-01-10,").mustNotSay(t, warning)
+	record("2026-03-10,2026-02-10").mustHave(t, warning, "<li><bdi>"+anna)
+}
+
 // TestWhomBoughtListBlocks checks that the confirmation page lists the ID that a purchased list
 // blocks, but not IDs blocked by the shop's own list in the same upload.
 func TestWhomBoughtListBlocks(t *testing.T) {

@@ -118,6 +118,9 @@ type Row struct {
 	StillRetracted []*consentv1.StillRetracted
 }
 
+// HasNoEffect reports whether the row was written, but its consent or confirmation is ignored.
+func (r *Row) HasNoEffect() bool { return r.Reason() == consentv1.ErrorReason_NO_EFFECT.String() }
+
 // Reason returns the row's rejection code in upper snake case, or "" if the row was accepted.
 func (r *Row) Reason() string {
 	switch unusable, ok := errors.AsType[*lists.RowError](r.Err); {
@@ -321,10 +324,10 @@ func (r *run) count(row *Row) {
 	s := r.summary
 	s.Rows++
 
-	// STORAGE_FULL doesn't lose an opt-out, because the cluster still records the row's blocking
-	// events.
+	// These errors lose no opt-out, because the cluster has recorded the row's blocking events.
 	isFull := row.Reason() == consentv1.ErrorReason_STORAGE_FULL.String()
-	if row.Refused != nil && !isFull && slices.ContainsFunc(row.Events, isBlocking) {
+	keepsOptOuts := isFull || row.HasNoEffect()
+	if row.Refused != nil && !keepsOptOuts && slices.ContainsFunc(row.Events, isBlocking) {
 		row.LostOptOut = true
 	}
 	if row.LostOptOut {

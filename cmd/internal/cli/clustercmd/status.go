@@ -15,6 +15,7 @@ import (
 	"github.com/consentd/consentd/cluster/repair"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/api/serveraddr"
+	"github.com/consentd/consentd/internal/rules/version"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -181,7 +182,7 @@ func newClusterOutput(reply *consentv1.GetClusterStatusResponse) clusterOutput {
 			reply.GetCheckP99().AsDuration().Seconds()*1000),
 		CallerLoads:    []loadOutput{},
 		UpgradeHolders: append([]string{}, reply.GetUpgradeHolders()...),
-		UpgradeHeld:    reply.GetUpgradeHeld(),
+		UpgradeHeld:    isUpgradeHeld(reply),
 	}
 	for _, load := range reply.GetCallerLoads() {
 		out.CallerLoads = append(out.CallerLoads,
@@ -337,6 +338,21 @@ func (out *clusterOutput) printProblems(w io.Writer) {
 			m.Stopped.text(w, m.ID, out.Leader != "")
 		}
 	}
+}
+
+// isUpgradeHeld reports whether an upgrade is held. A replica that isn't upgraded yet knows no
+// newer rules, so it sees only the versions of the others.
+func isUpgradeHeld(status *consentv1.GetClusterStatusResponse) bool {
+	versions := map[string]bool{}
+	for _, m := range status.GetMembers() {
+		if m.GetVersion() != "" {
+			versions[m.GetVersion()] = true
+		}
+	}
+
+	hasOlderRules := version.Rules(status.GetRules()) < version.NewestRules
+	isUnderway := hasOlderRules && len(versions) > 1 && len(status.GetUpgradeHolders()) > 0
+	return status.GetUpgradeHeld() || isUnderway
 }
 
 // printUpgrade prints the state of --hold-upgrade, if any member sets it.

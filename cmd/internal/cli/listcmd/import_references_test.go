@@ -56,6 +56,19 @@ func TestImportNamesIgnoredResubscribers(t *testing.T) {
 	wantAnswer(t, addr, "CONSENT")
 }
 
+func TestIgnoredConsentLosesNoOptOut(t *testing.T) {
+	t.Parallel()
+	addr := clitest.StartServer(t)
+	const header = "consent_date,proof,unsubscribed_at\n"
+	importSignUps(t, addr, header+clitest.Subject+",2026-01-10,signup,\n")
+
+	got := importSignUps(t, addr, header+clitest.Subject+",2026-03-10,signup,2026-02-10\n")
+	claimsLoss := strings.Contains(got.Stderr, "isn't recorded")
+	if !strings.Contains(got.Stderr, "NO_EFFECT") || claimsLoss {
+		t.Errorf("import = %+v, want an ignored consent, and no lost opt-out", got)
+	}
+}
+
 // TestProofOfAWholeList subscribes a person again under one --proof, and moves the history to
 // another server.
 func TestProofOfAWholeList(t *testing.T) {

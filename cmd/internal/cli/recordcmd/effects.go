@@ -185,7 +185,11 @@ func (w *recordWrite) repeatedText(
 		}
 	}
 
-	const remedy = ". To record a new one, add its own --proof, or its time with --at"
+	remedy := ". To record a new one, add its own --proof"
+	if proof == "" {
+		remedy += ", or its time with --at"
+	}
+
 	switch {
 	case sent.IsDenial() && agreed == "":
 		return ""

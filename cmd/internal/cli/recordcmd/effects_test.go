@@ -287,7 +287,7 @@ func TestRepeatedConsent(t *testing.T) {
 	clitest.Must(t, addr, append(grant, "--at", "2026-07-10T09:00:00Z")...)
 	const (
 		ended  = "send a new reference"
-		remedy = ". To record a new one, add its own --proof, or its time with --at"
+		remedy = ". To record a new one, add its own --proof\n"
 	)
 	for _, tt := range []struct{ name, event, effect, says string }{
 		{"at once", "", "UNCHANGED",
@@ -363,8 +363,10 @@ func TestReplayedUndatedEvents(t *testing.T) {
 				clitest.Must(t, addr, append([]string{"record"}, strings.Fields(command)...)...)
 			}
 			got := clitest.Ask(t, addr, append([]string{"record"}, strings.Fields(tt.first)...)...)
-			if !strings.HasPrefix(got.Stdout, tt.effect) || !strings.Contains(got.Stderr, tt.says) {
-				t.Errorf("replayed record %s = %+v, want %s and %q",
+			hasOutput := strings.HasPrefix(got.Stdout, tt.effect) &&
+				strings.Contains(got.Stderr, tt.says)
+			if got.Code != cli.ExitDone || !hasOutput {
+				t.Errorf("replayed record %s = %+v, want exit code 0, %s and %q",
 					tt.first, got, tt.effect, tt.says)
 			}
 		})

@@ -184,7 +184,10 @@ func reportWrite(ctx context.Context, c *cli.Context, w *recordWrite) error {
 	if isStillRetracted || missesPolicy {
 		return cli.SilentExit(cli.ExitUncovered)
 	}
-	if len(w.reply.GetIgnoredConsents()) > 0 {
+
+	// A nightly job may repeat a revocation, which remains a warning.
+	isRevocation := len(w.events) > 0 && people.EventOf(w.events[0]).Kind.Lifts()
+	if len(w.reply.GetIgnoredConsents()) > 0 && !isRevocation {
 		return cli.SilentExit(cli.ExitFailed)
 	}
 	return nil
