@@ -161,7 +161,8 @@ func (w *eventWriter) foldIntoRecord(
 		return w.foldFromHistory(f, s, foldCtx)
 	}
 
-	needsHistory := rules.DependsOnHistory(ev, s.record) && !w.isPlainUse(f.key, s, ev)
+	needsHistory := rules.DependsOnHistory(ev, s.record) && !w.isPlainUse(f.key, s, ev) &&
+		!w.isPlainRenewal(s, ev)
 
 	// If this event moved stored replays to an earlier time, the history's summary has outdated
 	// timestamps and can't be used.
@@ -367,6 +368,27 @@ func (w *eventWriter) isPlainUse(key Key, s *pendingSubject, use *event.Event) b
 	}
 	return !slices.ContainsFunc(*s.consents, isNamed) &&
 		!slices.ContainsFunc(s.changes, func(c eventChange) bool { return isNamed(c.event) })
+}
+
+// isPlainRenewal reports whether an event renews an objection, and is out of order only because the
+// signal's other objections have the same time. Their order doesn't matter, so it needs no history.
+// This is a hot path: a browser sends Global Privacy Control with every page view.
+func (w *eventWriter) isPlainRenewal(s *pendingSubject, ev *event.Event) bool {
+	isLast := ev.OccurredAt == s.record.Newest() && ev.OccurredAt > s.before.Newest()
+	if w.txn.isLastRelease() || !isRenewedObjection(ev) || !isLast || s.hasSummary() {
+		return false
+	}
+
+	return !slices.ContainsFunc(s.changes, func(c eventChange) bool {
+		other := c.event.event
+		isSibling := isRenewedObjection(other) && (other.Objection != ev.Objection ||
+			!slices.Equal(other.Scope.Permissions, ev.Scope.Permissions))
+		return other.OccurredAt == ev.OccurredAt && !isSibling
+	})
+}
+
+func isRenewedObjection(ev *event.Event) bool {
+	return ev.Kind == event.Objected && ev.Replaces != 0 && !ev.Undated
 }
 
 // foldContext returns the context for folding a subject's events.
