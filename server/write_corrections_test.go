@@ -95,6 +95,13 @@ func (s *syncTarget) fastPhones(t *testing.T) {
 			b.send(e)
 			s.want(t, subject, "ads", endsWithConsent)
 		}
+
+		// A sync may call the same opt-out by another name.
+		for _, e := range choices {
+			if e.GetKind() == withdrawnKind {
+				e.Kind = consentv1.EventKind_EVENT_KIND_REFUSED
+			}
+		}
 		s.send(t, events(choices...))
 		s.want(t, subject, "ads", endsWithConsent)
 	}
