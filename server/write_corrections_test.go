@@ -131,6 +131,20 @@ func (s *syncTarget) slowClockWithinWrite(t *testing.T) {
 		s.send(t, withRequestID(0,
 			yesOn(subject, "forms/1", 0), linkOf(subject, subject+"-2"), optOut))
 		s.want(t, subject, "ads", false)
+
+		subject += "-and-unlinked"
+		optOut.Subject = subject
+		unlink := provenOn(subject, consentv1.EventKind_EVENT_KIND_UNLINKED, "", 0)
+		s.writeEach(t, linkOf(subject, subject+"-2"))
+		s.send(t, withRequestID(0, yesOn(subject+"-2", "forms/1", 0), optOut, unlink))
+		s.want(t, subject+"-2", "ads", false)
+
+		// Another person's event doesn't change the order of a write.
+		subject += "-again"
+		s.send(t, withRequestID(0, yesOn("stranger", subject, 0),
+			occurred(noOn(subject, kind, 0), time.Now().Add(-2*time.Minute)),
+			occurred(yesOn(subject, "forms/1", 0), time.Now().Add(-time.Minute))))
+		s.want(t, subject, "ads", true)
 	}
 }
 

@@ -46,7 +46,6 @@ func (w *eventWriter) foldEvents(linkExists []bool) (effects []event.Effect, def
 		w.foldOldEvents(folds, effects)
 		folds, deferred = w.deferUntimed(folds)
 		putConsentsFirst(folds)
-		putConsentsFirst(deferred)
 	}
 	w.foldEach(folds, effects)
 
@@ -70,27 +69,41 @@ func (w *eventWriter) foldEach(folds []eventFold, effects []event.Effect) {
 
 // deferUntimed splits off the events that allow something and have no time, if the write also has a
 // link or a blocking event with a time. The correction of such an event depends on the person's
-// opt-outs, and a sync may send Anna's consent before the link to her opt-out. Opt-outs that
-// may have a slow clock are deferred with them, because they must see the consents that they
-// follow.
+// opt-outs, and a sync may send Anna's consent before the link to her opt-out.
 func (w *eventWriter) deferUntimed(folds []eventFold) (first, deferred []eventFold) {
 	revealsOptOut := func(f eventFold) bool {
 		return f.event().Kind == event.Linked || (f.event().IsDenial() && f.sentAt != 0)
 	}
-	isUntimed := func(f eventFold) bool {
-		ev := f.event()
-		lacksTime := f.sentAt == 0 || ev.Stamped
-		return lacksTime && !ev.IsDenial() && !ev.Kind.ChangesLinks() && !ev.Kind.Lifts()
-	}
-	hasBoth := slices.ContainsFunc(folds, revealsOptOut) && slices.ContainsFunc(folds, isUntimed)
-	if !w.correctsEvents() || !hasBoth {
+	if !w.correctsEvents() || !slices.ContainsFunc(folds, revealsOptOut) {
 		return folds, nil
+	}
+
+	// An opt-out that may have a slow clock cancels the events before it, so those keep their
+	// place.
+	hasRecentOptOut, isErased := false, map[Key]bool{}
+	for _, f := range folds {
+		if !w.write.Import && f.event().MayHaveSlowClock(w.txn.now) {
+			hasRecentOptOut = true
+			isErased[f.key] = isErased[f.key] || f.event().Kind == event.Erased
+		}
 	}
 
 	first = folds[:0]
 	for _, f := range folds {
-		mayHaveSlowClock := !w.write.Import && f.event().MayHaveSlowClock(w.txn.now)
-		if isUntimed(f) || mayHaveSlowClock {
+		ev := f.event()
+		isDeferred := false
+		switch lacksTime := f.sentAt == 0 || ev.Stamped; {
+		case !lacksTime, ev.IsDenial(), isErased[f.key]:
+		case ev.Kind == event.AttributesSet:
+			isDeferred = true
+		case ev.Kind == event.Granted:
+			// Such a consent can't override the recent opt-out, even if it follows it.
+			isBlockedAnyway := ev.Evidence.Reference == "" ||
+				(f.sentAt == 0 && w.write.Request.IsUntimed) || w.write.isUntimedCopy(f.position)
+			isDeferred = isBlockedAnyway || !hasRecentOptOut
+		}
+
+		if isDeferred {
 			deferred = append(deferred, f)
 		} else {
 			first = append(first, f)

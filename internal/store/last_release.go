@@ -103,8 +103,8 @@ func markReplays(txn *entryTxn, write *WriteCommand, corrections []correction) {
 		history, storedTime := possibleOriginals(txn, key, events)
 		foldCtx := rules.FoldContext{StoredTime: storedTime}
 		record := txn.subject(key).served()
-		for i, at := range foldCtx.OriginalTimes(history, events, record, &tenant) {
-			if at < events[i].OccurredAt {
+		for i, mayRepeat := range foldCtx.MayBeReplays(history, events, record, &tenant) {
+			if mayRepeat {
 				corrections[ofSubject[i]].isReplay = true
 			}
 		}
@@ -128,7 +128,9 @@ func possibleOriginals(
 		}
 	}
 
-	isWanted := func(kind event.Kind) bool { return kind != event.Used && kind != event.Linked }
+	isWanted := func(kind event.Kind) bool {
+		return kind != event.Used && kind != event.Linked && kind != event.EvidenceAdded
+	}
 	for _, id := range ids {
 		s := txn.subject(id)
 		stored := s.history
@@ -137,7 +139,8 @@ func possibleOriginals(
 		}
 		for _, h := range withChanges(slices.Clone(stored), s.changes) {
 			changesOriginals := h.event.Kind == event.Retracted || h.event.Kind == event.Erased
-			if changesOriginals || references[h.event.Evidence.Reference] {
+			isUse := isWanted(h.event.Kind) && references[h.event.Evidence.Reference]
+			if changesOriginals || isUse {
 				history = append(history, *h.event)
 			}
 		}

@@ -41,7 +41,8 @@ func (p *replayPruner) replaceRenewedOptOut() {
 	renewal := p.added.event
 	var renewals []storedEvent
 	isOfKind := func(kind event.Kind) bool { return kind == renewal.Kind }
-	p.txn.eachEventAfterChanges(p.key, renewal.Replaces, isOfKind, func(h *storedEvent) bool {
+	from := min(renewal.Replaces, p.added.at) // a tie may have moved that copy past this one
+	p.txn.eachEventAfterChanges(p.key, from, isOfKind, func(h *storedEvent) bool {
 		isSame := h.event.Objection == renewal.Objection &&
 			h.event.Evidence.Reference == renewal.Evidence.Reference &&
 			slices.Equal(h.event.Scope.Permissions, renewal.Scope.Permissions)

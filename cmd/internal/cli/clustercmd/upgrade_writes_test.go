@@ -41,6 +41,12 @@ var halfWayCases = []struct{ commands []string }{
 		halfWayYes + " --at 2026-03-10"}},
 	{commands: []string{halfWayYes + " --at 2026-01-10", "link ID other.ID",
 		"withdraw other.ID --all --at 2026-02-10", halfWayYes + " --at 2026-03-10"}},
+	{commands: []string{"link ID other.ID",
+		"grant other.ID recommendations/web --proof f1 --at 2026-01-10" + halfWayForm,
+		"withdraw ID --all --at 2026-02-10",
+		"grant ID newsletter/phone --proof f1 --at 2026-03-10" + halfWayForm}},
+	{commands: []string{"withdraw ID --all --at 2026-02-10", halfWayYes + " --at 2026-03-10",
+		halfWayYes + " --at 2026-01-10"}},
 	{commands: []string{halfWayYes, "withdraw ID --all",
 		"grant ID newsletter/phone --proof f2" + halfWayForm}},
 	{commands: []string{halfWayYes + " --at 2026-01-10", "invalidate ID newsletter/phone",
@@ -106,8 +112,8 @@ func TestMixedVersionWrites(t *testing.T) {
 	t.Parallel()
 	reference := clitest.Plain.NewCluster(t).Add(t, "--bootstrap-expect", "1")
 	reference.Start(t)
-	released := clitest.LastRelease.Cluster(t, 1).Members[0]
-	released.WaitReady(t)
+	released := clitest.LastRelease.NewCluster(t).Add(t, "--bootstrap-expect", "1")
+	released.Start(t)
 
 	allowed := make([][]string, len(halfWayCases))
 	for i, tt := range halfWayCases {
