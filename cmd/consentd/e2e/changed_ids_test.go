@@ -134,7 +134,8 @@ func TestChangedIDs(t *testing.T) {
 		grantAds(t, addr, clean)
 		all.want(t, changed, "ads", true)
 		clitest.Must(t, addr, "record", "withdraw", clean, "ads")
-		grantAds(t, addr, changed)
+		clitest.MustBeIgnored(t, addr,
+			append([]string{"record", "grant", changed, "ads"}, clitest.ProofArgs...)...)
 		all.want(t, clean, "ads", false)
 		all.want(t, changed, "ads", false)
 
