@@ -19,8 +19,8 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/bench"
+	"github.com/consentd/consentd/internal/table"
 	"github.com/consentd/consentd/internal/test/testads"
-	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
 )
@@ -180,24 +180,22 @@ func BenchmarkSegmentPath(b *testing.B) {
 // is encoding/csv, which only splits the rows.
 func BenchmarkReadIDs(b *testing.B) {
 	const rows = 20_000
-	table := []byte("user_id,city,score,seen\n")
+	text := []byte("user_id,city,score,seen\n")
 	for i, id := range testads.IDFormats[0].IDs(rows) {
-		table = fmt.Appendf(table, "%s,Hamburg,0.%d,2026-03-01\n", id, i)
+		text = fmt.Appendf(text, "%s,Hamburg,0.%d,2026-03-01\n", id, i)
 	}
 	path := filepath.Join(b.TempDir(), "audience.csv")
-	if err := os.WriteFile(path, table, 0o600); err != nil {
+	if err := os.WriteFile(path, text, 0o600); err != nil {
 		b.Fatal(err)
 	}
 
-	options := lists.Options{
-		Format: lists.CSV, Column: "user_id", SubjectsOnly: true, Unmarked: true,
-	}
+	options := table.Options{Column: "user_id"}
 	runCalls(b, "csv", func() error {
-		_, err := csv.NewReader(bytes.NewReader(table)).ReadAll()
+		_, err := csv.NewReader(bytes.NewReader(text)).ReadAll()
 		return err
 	})
-	runCalls(b, "lists", func() error {
-		list, err := lists.Open([]string{path}, options)
+	runCalls(b, "table", func() error {
+		list, err := table.Open([]string{path}, options)
 		if err != nil {
 			return err
 		}

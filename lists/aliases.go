@@ -7,7 +7,12 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/table"
+	"github.com/consentd/consentd/internal/table/idcell"
+	"github.com/consentd/consentd/internal/table/rowerr"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -23,7 +28,7 @@ func (l *autoLayout) addOtherIDs(row *Row, b *eventBuilder, elsewhere []channelD
 
 	var addresses []string
 	for _, c := range l.otherAddresses {
-		addresses = append(addresses, findAddresses(c.cell(cells))...)
+		addresses = append(addresses, idcell.FindAddresses(c.Cell(cells))...)
 	}
 	addresses = withoutRepeats(addresses)
 	for _, address := range addresses {
@@ -39,6 +44,10 @@ func (l *autoLayout) addOtherIDs(row *Row, b *eventBuilder, elsewhere []channelD
 	var phones []string
 	if deniesAll || deniesThisPhone || deniesOtherPhone {
 		phones, row.MissedPhone = l.phonesOf(cells)
+		isMistyped := row.MissedPhone != nil && !errors.Is(row.MissedPhone, idcell.ErrNoCountry)
+		if isMistyped && !l.options.MayUsePhones() {
+			row.MissedPhone = nil
+		}
 	}
 	phones = slices.DeleteFunc(phones, func(phone string) bool { return phone == b.subject })
 	for _, phone := range phones {
@@ -47,6 +56,13 @@ func (l *autoLayout) addOtherIDs(row *Row, b *eventBuilder, elsewhere []channelD
 		}
 	}
 	b.addOtherChannels(row, elsewhere, phones, addresses)
+}
+
+// MayUsePhones reports whether a permission could be checked under a phone number. Any id may be
+// used with a permission that has no channel.
+func (o *Options) MayUsePhones() bool {
+	return o.Policy == nil || o.channel() == "" || slices.ContainsFunc(o.Policy.Permissions,
+		func(p policy.Permission) bool { return p.Kind.ReachesPhones() })
 }
 
 // withoutRepeats removes all but the first occurrence of each id, in place. The server limits the
@@ -63,16 +79,16 @@ func withoutRepeats(ids []string) []string {
 // mayBeRecipient reports whether the list's mail may have gone to an address outside the id column.
 // If the row doesn't show which address got it, that holds for each of them.
 func (l *autoLayout) mayBeRecipient(address string, cells []string) bool {
-	if hasOwnAddress := strings.Contains(l.subjects.cell(cells), "@"); hasOwnAddress {
+	if hasOwnAddress := strings.Contains(l.subjects.Cell(cells), "@"); hasOwnAddress {
 		return false
 	}
-	main := findAddresses(l.mainAddress.cell(cells))
+	main := idcell.FindAddresses(l.mainAddress.Cell(cells))
 	return len(main) == 0 || slices.Contains(main, address)
 }
 
 // hasOwnPhone reports whether the id cell has a phone number, even an invalid one.
 func (l *autoLayout) hasOwnPhone(cells []string) bool {
-	return l.subjects.isPhone && strings.ContainsFunc(l.subjects.cell(cells), unicode.IsDigit)
+	return l.subjects.IsPhone && strings.ContainsFunc(l.subjects.Cell(cells), unicode.IsDigit)
 }
 
 // readWithoutAddress reads a row whose id failed to parse with err, and records its opt-outs under
@@ -80,27 +96,27 @@ func (l *autoLayout) hasOwnPhone(cells []string) bool {
 // because Options.Country can fix it.
 func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consentState,
 	cells []string, err error) {
-	cell := l.subjects.cell(cells)
+	cell := l.subjects.Cell(cells)
 	phones, _ := l.phonesOf(cells)
 
 	// In a phone list, a cell without digits, such as "see mobile", counts as empty.
 	isForPhones := len(phones) > 0 && isPhoneChannel(l.options.channel())
 	if isForPhones && !strings.ContainsFunc(cell, unicode.IsDigit) {
 		cell = ""
-		err = errNoSubject
+		err = idcell.ErrNoSubject
 	}
 
 	// The row's opt-out is lost if the unparsable id probably belongs to a real person.
-	isLost := l.subjects.hidesPerson(cell) &&
+	isLost := hidesPerson(&l.subjects, cell) &&
 		(state.status.isDenial() || len(state.elsewhere) > 0 || l.listsOptOut(row.Line))
-	isNational := errors.Is(err, errNoCountry)
+	isNational := errors.Is(err, idcell.ErrNoCountry)
 	if isLost && !isNational {
 		// Don't reword this message or errNoAddress: ExampleClient_Import prints both.
-		err = rowError(reasonLostDenial,
+		err = rowerr.New(reasonLostDenial,
 			"the row has an opt-out, and %w: correct it, and import it again", err)
 	}
 
-	if !l.subjects.keepsOptOut(b.subject, err) {
+	if !keepsOptOut(&l.subjects, b.subject, err) {
 		b.subject = ""
 	}
 	b.otherSubjects = nil
@@ -118,7 +134,7 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 		if doubt := state.doubt(); doubt != nil && len(phones) > 0 {
 			row.Subject = phones[0]
 			err = doubt
-		} else if errors.Is(row.MissedPhone, errNoCountry) {
+		} else if errors.Is(row.MissedPhone, idcell.ErrNoCountry) {
 			err = row.MissedPhone
 		}
 	}
@@ -137,26 +153,34 @@ func (l *autoLayout) readWithoutAddress(row *Row, b *eventBuilder, state *consen
 	row.Undecided = true
 }
 
+// keepsOptOut reports whether an opt-out should be recorded under cell despite err. An id that
+// looks mangled may still be real: 612 345 678 is a Spanish phone number.
+func keepsOptOut(s *table.IDColumn, cell string, err error) bool {
+	_, isAccepted := subjectid.Normalize(cell, false)
+	isDamaged := errors.Is(err, idcell.ErrDamagedID)
+	return isDamaged && isAccepted && hidesPerson(s, strings.TrimSpace(cell))
+}
+
 // hidesPerson reports whether an invalid id cell probably stands for a real person, whose opt-out
 // would be lost. An empty cell counts only in a column such as a customer number, because many
 // people have no email address or phone number.
-func (s *subjectReader) hidesPerson(cell string) bool {
+func hidesPerson(s *table.IDColumn, cell string) bool {
 	if cell != "" {
-		return cell != s.name // a repeated header
+		return cell != s.Name // a repeated header
 	}
-	return !s.isContact && !s.isPhone && s.channel != "email" && !isPhoneChannel(s.channel)
+	return !s.IsContact && !s.IsPhone && !s.ForEmail && !s.ForPhones
 }
 
 // phonesOf returns the row's phone numbers, and an error if any of them can't be parsed.
 func (l *autoLayout) phonesOf(cells []string) (phones []string, err error) {
 	for _, c := range l.phones {
-		cell := c.cell(cells)
+		cell := c.Cell(cells)
 		if !strings.ContainsFunc(cell, isNonzeroDigit) { // empty, or a placeholder
 			continue
 		}
-		found, failed := findPhones(cell, l.options.Country)
-		if errors.Is(failed, errNoPhone) {
-			failed = errBesidePhone
+		found, failed := idcell.FindPhones(cell, l.options.Country)
+		if errors.Is(failed, idcell.ErrNoPhone) {
+			failed = idcell.ErrBesidePhone
 		}
 		phones, err = append(phones, found...), cmp.Or(err, failed)
 	}
@@ -177,8 +201,8 @@ func (l *autoLayout) deniesGenerally(line int, cells []string) bool {
 	found := isDenialKind(l.allRows) || l.answeredSection(line).meaning.isDenial()
 	for i := range l.consent.columns {
 		column := &l.consent.columns[i]
-		cell := column.cell(cells)
-		if isNull(cell) && !column.hasDashes {
+		cell := column.Cell(cells)
+		if idcell.IsNull(cell) && !column.hasDashes {
 			continue
 		}
 		if yes, _ := lookupBool(cell); yes && column.otherChannels != 0 &&

@@ -27,22 +27,22 @@ func (r *Reader) isOneTable() bool {
 	isApart := func(f *file) bool {
 		// Ignore the directories that all files share.
 		own := *f
-		own.folder = strings.TrimPrefix(f.folder, shared)
+		own.Folder = strings.TrimPrefix(f.Folder, shared)
 
 		_, meaning := own.denialTitle()
-		hasOwnMeaning := meaning != statusMissing || namesSubscribers(own.folder+f.name)
+		hasOwnMeaning := meaning != statusMissing || namesSubscribers(own.Folder+f.Name)
 		isSameTable := slices.Equal(f.partitions, first.partitions) &&
-			slices.Equal(f.header, first.header)
-		return f.sheet != nil || hasOwnMeaning || !isSameTable
+			slices.Equal(f.Header, first.Header)
+		return f.Sheet != nil || hasOwnMeaning || !isSameTable
 	}
 	return len(r.files) == 1 || !slices.ContainsFunc(r.files, isApart)
 }
 
 // sharedFolder returns the longest common directory prefix of all files.
 func (r *Reader) sharedFolder() string {
-	shared := r.files[0].folder
+	shared := r.files[0].Folder
 	for _, f := range r.files {
-		for !strings.HasPrefix(f.folder, shared) {
+		for !strings.HasPrefix(f.Folder, shared) {
 			shared, _ = path.Split(strings.TrimSuffix(shared, "/"))
 		}
 	}
@@ -63,7 +63,7 @@ func (f *file) ignoresAllRows() bool {
 	l, isAuto := f.layout.(*autoLayout)
 
 	switch {
-	case stated == 0, f.isEmptyArray():
+	case stated == 0, f.IsEmptyArray():
 		return false
 	case f.format == NDJSON:
 		return true

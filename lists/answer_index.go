@@ -54,7 +54,7 @@ func (x *answerIndex) listsOf(q Question) []*answeredList {
 		}
 
 		if x.columns[i] == nil {
-			x.columns[i] = indexColumns(f.header)
+			x.columns[i] = indexColumns(f.Header)
 		}
 		needsHeader := q.Column != TitleColumn && q.Column != NotesColumn
 		if needsHeader && x.columns[i].find(q.Column) < 0 {
@@ -62,7 +62,7 @@ func (x *answerIndex) listsOf(q Question) []*answeredList {
 		}
 
 		if x.lists[i] == nil {
-			x.lists[i] = x.answers.listFor(x.reader.options.Permission, f.header, f.about)
+			x.lists[i] = x.answers.listFor(x.reader.options.Permission, f.Header, f.about)
 		}
 		lists = append(lists, x.lists[i])
 	}

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"pgregory.net/rapid"
-
+	"github.com/consentd/consentd/internal/table/colname"
 	"github.com/consentd/consentd/internal/test/testrapid"
+	"pgregory.net/rapid"
 )
 
 // eachWord calls visit with the plain spelling of each vocabulary word, except the yes and no
@@ -34,11 +34,11 @@ func TestVocabulary(t *testing.T) {
 		if meaningNames[meaning] == 0 {
 			t.Errorf("vocabulary uses unknown meaning %q", meaning)
 		}
-		if other := seen[foldName(word)]; other != "" && other != meaning {
+		if other := seen[colname.Fold(word)]; other != "" && other != meaning {
 			t.Errorf("vocabulary word %q has meanings %s and %s, want only one",
 				word, other, meaning)
 		}
-		seen[foldName(word)] = meaning
+		seen[colname.Fold(word)] = meaning
 		if meaningNames[meaning]&(denialWords|endedWord) == 0 {
 			return
 		}

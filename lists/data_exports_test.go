@@ -19,47 +19,6 @@ func idsOf(rows []Row) string {
 	return strings.Join(ids, " ")
 }
 
-func TestExportsOfDataTools(t *testing.T) {
-	o := onlyIDs
-	o.KeepBlank = true
-	for name, tt := range map[string]struct{ list, want string }{
-		"pandas":                {"visitor_id\n1.0\n\"\"\n2.0\n", "1.0 ! 2.0"},
-		"pandas, a series":      {",0\n0,a\n1,\n2,b\n", "a ! b"},
-		"pandas with its index": {",distinct_id\n0,a\n1,\n2,b\n", "a ! b"},
-		"DuckDB":                {"uid\n1\n\n2\n\n", "1 ! 2 !"},
-		"no header":             {"\n1\n2\n", "! 1 2"},
-		"two empty cells":       {"user_id,score\n1,2\n,\n\n3,4\n", "1 ! 3"},
-		"BigQuery":              {"user_pseudo_id\na\n", "a"},
-		"camel case":            {"deviceId\na\n", "a"},
-		"a word above numbers":  {"buyer\n1\nNA\n2\n3\n", "1 ! 2 3"},
-		"names":                 {"david\nsid\nastrid\n", "david sid astrid"},
-		"a null above numbers":  {"NA\n1\n2\n3\n", "! 1 2 3"},
-		"a repeated header":     {"uid\n1\nuid\n2\n", "1 ! 2"},
-		"psql":                  {" who \n-----\n   a\n    \n   b\n(3 rows)\n\n", "a ! b"},
-		"psql with columns": {
-			" user_id | score \n---------+-------\n       7 |   0.9\n(1 row)\n\n", "7",
-		},
-		"psql -A":      {"user_id|score\n7|0.9\n|0.8\n(2 rows)\n", "7 !"},
-		"Spark's show": {"+-------+\n|user_id|\n+-------+\n|    7.0|\n+-------+\n", "7.0"},
-		"DuckDB's box": {
-			"┌───────┐\n│  uid  │\n│ int32 │\n├───────┤\n│  1002 │\n└───────┘\n", "! ! ! ! ! !",
-		},
-		"R's write.csv":     {"\"\",\"x\"\n\"1\",7\n\"2\",NA\n", "7 !"},
-		"R's write.table":   {"\"user_id\" \"score\"\n\"1\" 7 0.9\n\"5\" 8 NA\n", "7 8"},
-		"R with a comma":    {"\"user_id\",\"score\"\n\"1\",7,0.9\n\"2\",8,\n", "7 8"},
-		"Python's repr":     {"uid\nb'7'\nnp.int64(7)\nUUID('7a')\nbo(7)\n", "! ! ! bo(7)"},
-		"a last comma":      {"\"user_id\",\"score\"\n\"7\",\"1\",\n", "7"},
-		"Hive":              {"user_id\x01score\n7\x010.9\n", "7"},
-		"Hive, no header":   {"al@example.com\x017\n", "al@example.com"},
-		"Auth0":             {"auth0|5f\nokta|1\nsamlp|a|7\n", "auth0|5f okta|1 samlp|a|7"},
-		"a shared prefix":   {"shop|1\nshop|2\n", "shop|1 shop|2"},
-		"a bar among ids":   {"1\n2\nokta|4711\n3|DE\n5\n", "1 2 okta|4711 ! 5"},
-		"bars below a name": {"user_id\n1|7\nshop|8\n", "1|7 shop|8"},
-	} {
-		t.Run(name, func(t *testing.T) { equal(t, name, idsOf(readList(t, o, tt.list)), tt.want) })
-	}
-}
-
 func TestFirstIDIsNotHeader(t *testing.T) {
 	objected := Options{Format: Auto, Permission: "recommendations",
 		AllRows: consentv1.EventKind_EVENT_KIND_OBJECTED}

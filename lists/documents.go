@@ -11,10 +11,13 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/consentd/consentd/internal/api/strictjson"
+	"github.com/consentd/consentd/internal/lib/dates"
+	"github.com/consentd/consentd/internal/table/idcell"
+	"github.com/consentd/consentd/internal/table/rowerr"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // The keys of a subject document, which is the JSON export or history of one person.
@@ -57,16 +60,21 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 		kind == consentv1.EventKind_EVENT_KIND_UNLINKED):
 		return false
 	case isHistory && kind == consentv1.EventKind_EVENT_KIND_LINKED:
-		row.Err = rowError(reasonLostDenial, "can't import link events from 'consentd subject "+
+		row.Err = rowerr.New(reasonLostDenial, "can't import link events from 'consentd subject "+
 			"history' output, so opt-outs of linked ids may be missing: import the output of "+
 			"'consentd subject export' instead, or record the link again")
 		row.LostOptOut = true
 		return true
 	}
 
+	// A document has the times that a server has stored, so its midnight is no date.
+	if e.documents != nil && isDenial(event) && event.OccurredAt != nil && !event.GetUndated() {
+		event.OccurredAt = timestamppb.New(dates.OffMidnight(event.OccurredAt.AsTime()))
+	}
+
 	event.Subject = cmp.Or(event.GetSubject(), row.Subject)
 	row.Subject = event.GetSubject()
-	row.Err = checkSubject(row.Subject)
+	row.Err = idcell.CheckSubject(row.Subject)
 	if row.Err == nil {
 		row.Err = e.file.options.applyDefaults(event)
 	}
@@ -110,7 +118,7 @@ func ParseEvent(text []byte, o Options) (*consentv1.Event, error) {
 	if err != nil {
 		return nil, jsonError(err)
 	}
-	if err := checkSubject(event.GetSubject()); err != nil {
+	if err := idcell.CheckSubject(event.GetSubject()); err != nil {
 		return event, err
 	}
 	return event, o.applyDefaults(event)
@@ -152,7 +160,7 @@ func (r *Reader) KeepDenials(held HeldDenials) {
 }
 
 // errHeld is returned for an event that could undo a blocking event.
-var errHeld = rowError(reasonHeldDenial, "the person has opted out in this tenant, and a "+
+var errHeld = rowerr.New(reasonHeldDenial, "the person has opted out in this tenant, and a "+
 	"consent from another tenant can't override that: if they also consented here, use "+
 	"'consentd record'")
 
@@ -222,7 +230,8 @@ func (r *heldRow) rejectOverrides() (err error) {
 // isSameDenial reports whether two blocking events have the same kind, scope and time.
 func isSameDenial(a, b *consentv1.Event) bool {
 	isSameKind := a.GetKind() == b.GetKind() && a.GetObjection() == b.GetObjection()
-	isSameTime := a.GetOccurredAt().AsTime().Equal(b.GetOccurredAt().AsTime())
+	isSameTime := dates.OffMidnight(a.GetOccurredAt().AsTime()).Equal(
+		dates.OffMidnight(b.GetOccurredAt().AsTime()))
 	return isSameKind && isSameTime && proto.Equal(a.GetScope(), b.GetScope())
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/consentd/consentd/internal/table/colname"
 	"go.yaml.in/yaml/v3"
 )
 
@@ -78,11 +79,11 @@ var auditColumns = []string{"decision", "reason", "basis", "obligations", "faile
 func detectTool(header []string) tool {
 	folded := make([]string, len(header))
 	for i, name := range header {
-		folded[i] = foldName(name)
+		folded[i] = colname.Fold(name)
 	}
 	for _, t := range tools() {
 		for _, group := range t.Headers {
-			isMissing := func(mark string) bool { return !slices.Contains(folded, foldName(mark)) }
+			isMissing := func(mark string) bool { return !slices.Contains(folded, colname.Fold(mark)) }
 			if !slices.ContainsFunc(strings.Fields(group), isMissing) {
 				return t
 			}
@@ -94,7 +95,7 @@ func detectTool(header []string) tool {
 // roleOf returns what a column means in this mailing tool's exports. isOwn is set if that meaning
 // is certain, rather than a guess from the column's name.
 func (t tool) roleOf(name string) (role columnRole, isOwn bool) {
-	folded := foldName(name)
+	folded := colname.Fold(name)
 	if role, known := t.Columns[folded]; known {
 		return role, true
 	}
@@ -115,7 +116,7 @@ func (t tool) roleOf(name string) (role columnRole, isOwn bool) {
 // matchesName reports whether a folded name matches one of the space-separated glob patterns in
 // list.
 func matchesName(list, folded string) bool {
-	return slices.ContainsFunc(strings.Fields(umlauts.Replace(list)), func(own string) bool {
+	return slices.ContainsFunc(strings.Fields(colname.Umlauts.Replace(list)), func(own string) bool {
 		isOne, _ := path.Match(own, folded)
 		return isOne
 	})

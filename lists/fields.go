@@ -10,9 +10,9 @@ import (
 	"strings"
 	"sync"
 
-	"golang.org/x/text/unicode/norm"
-
+	"github.com/consentd/consentd/internal/table/rowerr"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"golang.org/x/text/unicode/norm"
 )
 
 // fieldGroup is the kind of information in a field.
@@ -103,7 +103,7 @@ func setField(e *consentv1.Event, name, cell string, times *timeColumn) (err err
 	case "notice_version":
 		version, err := strconv.ParseUint(cell, 10, 32)
 		if err != nil {
-			return rowError(reasonUnusableValue, "invalid number %s", quoteValue(cell))
+			return rowerr.New(reasonUnusableValue, "invalid number %s", rowerr.Quote(cell))
 		}
 		e.Evidence.NoticeVersion = uint32(version)
 		return nil
@@ -139,7 +139,7 @@ func setField(e *consentv1.Event, name, cell string, times *timeColumn) (err err
 		a.Relationship = consentv1.Relationship(relationship)
 		return err
 	case "birth_date":
-		a.BirthDate, err = parseAttribute(cell, ParseDate)
+		a.BirthDate, err = parseAttribute(cell, parseDay)
 		return err
 	case "country":
 		a.Country, err = parseAttribute(cell, parseCountry)
@@ -158,7 +158,7 @@ func setNoticeHash(evidence *consentv1.Evidence, cell string) error {
 			return nil
 		}
 	}
-	return rowError(reasonUnusableValue,
+	return rowerr.New(reasonUnusableValue,
 		"invalid SHA-256 hash: expected 64 hexadecimal digits")
 }
 
@@ -166,7 +166,7 @@ func setNoticeHash(evidence *consentv1.Evidence, cell string) error {
 func setFlag(e *consentv1.Event, name, cell string) error {
 	yes, known := lookupBool(cell)
 	if !known {
-		return rowError(reasonUnusableValue, "invalid value %s: use yes or no", quoteValue(cell))
+		return rowerr.New(reasonUnusableValue, "invalid value %s: use yes or no", rowerr.Quote(cell))
 	}
 
 	a := e.Attributes
@@ -213,8 +213,8 @@ func parseEnum(value, prefix string, numbers map[string]int32) (int32, error) {
 				names = append(names, strings.ToLower(strings.TrimPrefix(n, prefix)))
 			}
 		}
-		return 0, rowError(reasonUnusableValue, "unknown value %s: use one of %s",
-			quoteValue(value), strings.Join(names, ", "))
+		return 0, rowerr.New(reasonUnusableValue, "unknown value %s: use one of %s",
+			rowerr.Quote(value), strings.Join(names, ", "))
 	}
 	return number, nil
 }
@@ -223,8 +223,8 @@ func parseEnum(value, prefix string, numbers map[string]int32) (int32, error) {
 func parseCountry(value string) (string, error) {
 	code := strings.ToUpper(value)
 	if len(code) != 2 || strings.Trim(code, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") != "" {
-		return "", rowError(reasonUnusableValue,
-			"invalid country code %s: use two letters, such as DE", quoteValue(value))
+		return "", rowerr.New(reasonUnusableValue,
+			"invalid country code %s: use two letters, such as DE", rowerr.Quote(value))
 	}
 	return code, nil
 }

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf16"
+
+	"github.com/consentd/consentd/internal/table"
 )
 
 func inUTF16(text string, order binary.AppendByteOrder) string {
@@ -101,19 +103,19 @@ func TestEncodingsAndDelimiters(t *testing.T) {
 	const late = "Name;E-Mail\nM\xfcller;a@x.org\n"
 	for _, tt := range []struct {
 		name, file, encoding string
-		delimiter            rune
+		delimiter            string
 	}{
-		{"Windows-1252", late, "windows-1252", 0},
-		{"Mac Roman", "Name;E-Mail\nM\x9fller;a@x.org\n", "macintosh", 0},
-		{"Latin-1", late, "latin1", 0},
-		{"UTF-16", inUTF16("Name\tE-Mail\r\nMüller\ta@x.org\r\n", binary.BigEndian), "utf-16", 0},
-		{"bars, said", "Name|E-Mail\nMüller|a@x.org\n", "", '|'},
-		{"delimiters in quotes", "\"Name, Vorname, Titel\";E-Mail\nMüller;a@x.org\n", "", 0},
-		{"empty lines before the header", "\n\nName,E-Mail\n\nMüller,a@x.org\n", "", 0},
-		{"empty cells after the last", "Name,E-Mail\nMüller,a@x.org,,\n", "", 0},
+		{"Windows-1252", late, "windows-1252", ""},
+		{"Mac Roman", "Name;E-Mail\nM\x9fller;a@x.org\n", "macintosh", ""},
+		{"Latin-1", late, "latin1", ""},
+		{"UTF-16", inUTF16("Name\tE-Mail\r\nMüller\ta@x.org\r\n", binary.BigEndian), "utf-16", ""},
+		{"bars, said", "Name|E-Mail\nMüller|a@x.org\n", "", "|"},
+		{"delimiters in quotes", "\"Name, Vorname, Titel\";E-Mail\nMüller;a@x.org\n", "", ""},
+		{"empty lines before the header", "\n\nName,E-Mail\n\nMüller,a@x.org\n", "", ""},
+		{"empty cells after the last", "Name,E-Mail\nMüller,a@x.org,,\n", "", ""},
 	} {
 		o := subjectsOnly
-		o.Encoding, o.Delimiter, o.Stdin = tt.encoding, tt.delimiter, strings.NewReader(tt.file)
+		o.Encoding, o.Separator, o.Stdin = tt.encoding, tt.delimiter, strings.NewReader(tt.file)
 		for _, path := range []string{writeList(t, "list.csv", tt.file), "-"} {
 			rows := readAll(t, openList(t, o, path))
 			row, last := rows[0], rows[len(rows)-1].Line
@@ -194,18 +196,18 @@ func TestNumericBools(t *testing.T) {
 	}
 }
 
-// TestSimilarColumnNames checks that findColumn tolerates manually edited column names.
+// TestSimilarColumnNames checks that FindColumn tolerates manually edited column names.
 func TestSimilarColumnNames(t *testing.T) {
 	for header, want := range map[string]column{
 		"Email,Optin Time": 1, "optin time,optin_time,OPTIN_TIME": 2, "optin time,Optin_Time": 1,
 		"Email,Opt": noColumn, "Optin Time 2,Name": noColumn,
 	} {
-		got := must[column](t)(findColumn(strings.Split(header, ","), "OPTIN_TIME"))
+		got := must[column](t)(table.FindColumn(strings.Split(header, ","), "OPTIN_TIME"))
 		equal(t, header, got, want)
 	}
-	_, err := findColumn([]string{"optin time", "optin-time"}, "OPTIN_TIME")
+	_, err := table.FindColumn([]string{"optin time", "optin-time"}, "OPTIN_TIME")
 	hasText(t, "one of two columns", err, "2 times")
-	equal(t, "no letters", must[column](t)(findColumn([]string{"#", "%"}, "?")), noColumn)
+	equal(t, "no letters", must[column](t)(table.FindColumn([]string{"#", "%"}, "?")), noColumn)
 }
 
 // TestHeaderOnly reads a list without rows.

@@ -1,13 +1,15 @@
 package lists
 
 import (
-	"io"
+	"context"
 	"net/url"
-	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/consentd/consentd/internal/table"
+	"github.com/consentd/consentd/internal/table/colname"
 )
 
 // partition is a folder with a name such as status=unsubscribed. Spark, Athena and DuckDB leave
@@ -59,7 +61,7 @@ func (p partition) isAboutConsent(o *Options, t tool) bool {
 // mapsColumn reports whether the caller has mapped a field to the column with this name.
 func (o *Options) mapsColumn(name string) bool {
 	for _, mapped := range o.Columns {
-		if foldName(mapped) == foldName(name) {
+		if colname.Fold(mapped) == colname.Fold(name) {
 			return true
 		}
 	}
@@ -72,28 +74,27 @@ func (f *file) addPartitions() {
 		return
 	}
 
-	tool := detectTool(f.header)
-	for folder := range strings.SplitSeq(f.folder, "/") {
+	tool := detectTool(f.Header)
+	for folder := range strings.SplitSeq(f.Folder, "/") {
 		p, isPartition := parsePartition(folder)
 		if !isPartition || !p.isAboutConsent(f.options, tool) {
 			continue
 		}
 		// Don't add a duplicate of a mapped column, which would make the mapping ambiguous.
-		if f.options.mapsColumn(p.key) && len(indexesOf(f.header, p.key, foldName)) > 0 {
+		if f.options.mapsColumn(p.key) && len(table.IndexesOf(f.Header, p.key, colname.Fold)) > 0 {
 			continue
 		}
-		f.header = append(slices.Clip(f.header), p.key)
+		f.Header = append(slices.Clip(f.Header), p.key)
 		f.partitions = append(f.partitions, p.value)
 	}
 }
 
 // ownColumns returns the number of columns, excluding the trailing partition columns.
-func (f *file) ownColumns() int { return len(f.header) - len(f.partitions) }
+func (f *file) ownColumns() int { return len(f.Header) - len(f.partitions) }
 
 // completeCells pads a short row with empty cells, and appends the partition values.
 func (f *file) completeCells(cells []string) []string {
-	cells = append(slices.Clip(cells), make([]string, f.ownColumns()-len(cells))...)
-	return append(cells, f.partitions...)
+	return append(table.PadCells(cells, f.ownColumns()), f.partitions...)
 }
 
 // folderTitles returns the names of the file's parent directories, except key=value partitions.
@@ -101,7 +102,7 @@ func (f *file) completeCells(cells []string) []string {
 // might mean an opt-out is left for the user to classify.
 func (f *file) folderTitles() []title {
 	var titles []title
-	for folder := range strings.SplitSeq(f.folder, "/") {
+	for folder := range strings.SplitSeq(f.Folder, "/") {
 		if _, isPartition := parsePartition(folder); !isPartition && folder != "" {
 			titles = append(titles, title{text: folder, isPartial: !isSureOptOut(folder)})
 		}
@@ -118,23 +119,14 @@ func (f *file) hasMeaningfulFolder() bool {
 // isBelowOptOuts reports whether the file is inside a directory named like an opt-out, such as
 // "unsubscribed", or a key=value directory about consent, such as "status=unsubscribed".
 func (f *file) isBelowOptOuts() bool {
-	for folder := range strings.SplitSeq(f.folder, "/") {
+	for folder := range strings.SplitSeq(f.Folder, "/") {
 		p, isPartition := parsePartition(folder)
-		if isPartition && p.isAboutConsent(f.options, detectTool(f.header)) {
+		if isPartition && p.isAboutConsent(f.options, detectTool(f.Header)) {
 			return true
 		}
 	}
 	return slices.ContainsFunc(f.folderTitles(),
 		func(t title) bool { return statusOfTitle(t.text).isDenial() })
-}
-
-// prependFolder takes entry, a path within a directory or ZIP archive, and prepends its directory
-// part to each file's folder.
-func prependFolder(entry string, files []*file) {
-	folder, _ := path.Split(entry)
-	for _, f := range files {
-		f.folder = strings.TrimPrefix(folder, "./") + f.folder
-	}
 }
 
 // foldersOfFolder returns the parts of a directory's path that may imply a subscription status for
@@ -232,15 +224,11 @@ func statesOptOut(partition string, o *Options) bool {
 		Statuses:       o.Statuses,
 		ColumnMeanings: o.ColumnMeanings,
 	}
-	sample := &file{
-		folder:  partition + "/",
-		options: &options,
-		open: func() (io.ReadCloser, error) {
-			return io.NopCloser(strings.NewReader(list)), nil
-		},
-	}
-	if sample.inspect() != nil { // fails if the partition isn't about consent
-		return false
+	files, _ := new(table.Input).Memory(context.Background(), "", []byte(list)) // plain text
+	sample := &file{File: *files[0], options: &options}
+	sample.Folder = partition + "/"
+	if sample.inspectFormat() != nil || sample.inspectLayout() != nil {
+		return false // the partition isn't about consent
 	}
 
 	hasLeft := false

@@ -150,8 +150,8 @@ func TestUnusableContactList(t *testing.T) {
 // password-protected or in an unsupported format.
 func TestFolderWithoutLists(t *testing.T) {
 	for name, want := range map[string]string{
-		"old.xls": "save workbooks as .xlsx", "list.ods": "save spreadsheets as .xlsx",
-		"lists.zip": "pass nested ZIP files",
+		"old.xls": "save it as .xlsx", "list.ods": "save it as .xlsx",
+		"lists.zip": "pass it separately",
 	} {
 		hasText(t, name, openError(t, subjectsOnly, filepath.Dir(writeList(t, name, "x"))), want)
 		hasText(t, name, openError(t, subjectsOnly, writeZIP(t, name, "x")), want)
@@ -214,8 +214,7 @@ func TestNotesAsCSV(t *testing.T) {
 		{"campaigns.csv", "Title,Unique Opens,Unsubscribes\nNo fees in May,40,2\n", 0},
 		{"opens.csv", "Email,Opens\nkrause@x.example,3\n", 0},
 	} {
-		r := openList(t, exportOptions, writeZIP(t,
-			"list.csv", "E-Mail,Newsletter since\nkrause@x.example,2024-01-02\n", tt.name, tt.text))
+		r := openList(t, exportOptions, writeZIP(t, "list.csv", oneSubscriber, tt.name, tt.text))
 		equal(t, tt.name, len(r.Notes()), tt.want)
 	}
 }

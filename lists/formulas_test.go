@@ -5,19 +5,19 @@ import (
 	"strings"
 	"testing"
 
-	"pgregory.net/rapid"
-
+	"github.com/consentd/consentd/internal/table"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"pgregory.net/rapid"
 )
 
 func TestEscapeID(t *testing.T) {
 	for _, id := range []string{"7", "-7", "-Ab7c_2xQ", "@anna", "+491713920001", "'tis",
 		"+Ab/7c2xQAb7c2xQAb7c2w=="} {
-		equal(t, id, EscapeID(id), id)
+		equal(t, id, table.EscapeID(id), id)
 	}
 	for _, id := range []string{"=A1", "+1+1", "@SUM(A1)", "-2+cmd|x", " =1", "'-a", "''=a"} {
-		equal(t, id, EscapeID(id), "'"+id)
+		equal(t, id, table.EscapeID(id), "'"+id)
 	}
 }
 
@@ -43,7 +43,7 @@ func TestOutputPreservesIDs(t *testing.T) {
 			equal(rt, list, row.Fields[1], "'=1+1")
 
 			// Only a report says that its ids are escaped. In a copy, both readings apply.
-			isAlias := escapeData(id) != id && slices.Contains(row.AlsoKnownAs, id)
+			isAlias := table.EscapeData(id) != id && slices.Contains(row.AlsoKnownAs, id)
 			if row.Subject != id && !isAlias {
 				rt.Fatalf("ids of %q = %q and %q, want %q", list, row.Subject, row.AlsoKnownAs, id)
 			}

@@ -97,7 +97,7 @@ func fuzzRows(t *testing.T, r *Reader, lines int) {
 			return
 		}
 		noError(t, err)
-		if r.files[0].json != jsonLines || r.files[0].isObjects { // a line may have several rows
+		if r.files[0].json != jsonLines || r.files[0].IsObjects { // a line may have several rows
 			last, n = min(last, row.Line-1), 0
 		}
 		if row.Line <= last || row.Line > lines || n > lines {

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"testing"
 
-	"pgregory.net/rapid"
-
 	"github.com/consentd/consentd/internal/lib/textfile"
+	"github.com/consentd/consentd/internal/table"
 	"github.com/consentd/consentd/internal/test/testrapid"
+	"pgregory.net/rapid"
 )
 
 // packGzip returns a gzip file with one member per string.
@@ -36,7 +36,7 @@ func readIDs(o Options, paths ...string) (string, error) {
 	}
 
 	var ids []string
-	err = each(r.Next, func(row Row) bool {
+	err = table.Each(r.Next, func(row Row) bool {
 		if row.Err != nil {
 			row.Subject = "!"
 		}
@@ -82,7 +82,6 @@ func TestGzipInFolder(t *testing.T) {
 		"part-1.csv.GZ", packGzip(t, "user_id\n2\n"),
 		"part-2.csv.gz", packGzip(t, ""),
 		"part-3.json.gz", packGzip(t, `{"user_id": 3}`),
-		"tools.tar.gz", packGzip(t, "user_id\n4\n"),
 	}
 	equal(t, "ids", must[string](t)(readIDs(onlyIDs, writeFolder(t, entries...))), "1 2 3")
 

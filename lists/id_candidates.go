@@ -9,6 +9,9 @@ import (
 	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/table"
+	"github.com/consentd/consentd/internal/table/colname"
+	"github.com/consentd/consentd/internal/table/idcell"
 )
 
 // This file finds the alternatives to a guessed id column. id_column.go checks them against the
@@ -48,19 +51,19 @@ const sampledRows = 1000
 // findGuess returns the file's id column and, unless that column is certain, the alternative
 // candidates.
 func (f *file) findGuess(use ColumnUse) (idGuess, error) {
-	subjects := mainSubjectReader(f.layout)
+	subjects := f.IDs()
 	if subjects == nil {
 		return idGuess{}, nil
 	}
 	o := f.options
-	isNamed := o.Column != "" && parsePosition(o.Column) == noColumn
-	guess := idGuess{column: subjects.column, isBare: isBareID(subjects.name)}
+	isNamed := o.Column != "" && table.ParsePosition(o.Column) == noColumn
+	guess := idGuess{column: subjects.Column, isBare: isBareID(subjects.Name)}
 	if isNamed {
 		return guess, nil
 	}
 
 	var sample []textfile.Record
-	err := f.eachRecord(func(r textfile.Record) bool {
+	err := f.EachRecord(func(r textfile.Record) bool {
 		sample = append(sample, r)
 		return len(sample) < sampledRows
 	})
@@ -71,16 +74,16 @@ func (f *file) findGuess(use ColumnUse) (idGuess, error) {
 	// If the guessed column holds the addresses that messages are sent to, it is the correct id
 	// column, even if other columns hold ids too.
 	kind := o.kindOf(use.Permission)
-	hasAddresses := hasCell(sample, guess.column, hasAddress)
-	hasPhones := subjects.isPhone || hasCell(sample, guess.column, looksLikePrefixedPhone)
+	hasAddresses := hasCell(sample, guess.column, idcell.HasAddress)
+	hasPhones := subjects.IsPhone || hasCell(sample, guess.column, idcell.LooksLikePrefixedPhone)
 	isEmailList := kind == event.KindEmail && hasAddresses
-	isPhoneList := reachesPhones(kind) && hasPhones
+	isPhoneList := kind.ReachesPhones() && hasPhones
 	if isEmailList || isPhoneList {
 		return guess, nil
 	}
 
 	if o.Column == "" {
-		isMailingList := sendsMessages(kind) && hasAddresses
+		isMailingList := kind.SendsMessages() && hasAddresses
 		guess.rivals = f.otherColumns(subjects, sample, isMailingList, use.IsLasting)
 	} else if other := f.otherReading(guess.column); other.column != noColumn {
 		guess.rivals = []idCandidate{other}
@@ -92,28 +95,28 @@ func (f *file) findGuess(use ColumnUse) (idGuess, error) {
 }
 
 // otherColumns returns the other candidate id columns, if the id column was detected automatically.
-func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
+func (f *file) otherColumns(subjects *table.IDColumn, sample []textfile.Record,
 	isMailingList, isLasting bool) []idCandidate {
-	isBare := isBareID(subjects.name)
-	isContact := subjects.isContact || hasCell(sample, subjects.column, hasAddress)
+	isBare := isBareID(subjects.Name)
+	isContact := subjects.IsContact || hasCell(sample, subjects.Column, idcell.HasAddress)
 
 	// A specific name such as user_id makes the guess reliable. If the name is just "id" or
 	// "email", the server may key its records by another column.
-	isVague := isBare || isContact || f.noHeader
+	isVague := isBare || isContact || f.NoHeader
 
 	var rivals []idCandidate
-	for i, name := range f.header[:f.width()] {
+	for i, name := range f.Header[:f.width()] {
 		c := column(i)
-		isUsed := func(s subjectReader) bool { return s.column == c }
+		isUsed := func(s table.IDColumn) bool { return s.Column == c }
 		isSomebodyElse := !isBare && namesOtherPerson(name)
-		isRowKey := !isVague && foldName(name) == "id"
-		if c == subjects.column || slices.ContainsFunc(subjects.aliases, isUsed) ||
+		isRowKey := !isVague && colname.Fold(name) == "id"
+		if c == subjects.Column || slices.ContainsFunc(subjects.Aliases, isUsed) ||
 			isSomebodyElse || isRowKey {
 			continue
 		}
 
 		r := idCandidate{column: c, isPeer: isVague}
-		lacksName := f.noHeader || (isContact && isNumber(name)) // the header may be a data row
+		lacksName := f.NoHeader || (isContact && idcell.IsNumber(name)) // the header may be a data row
 		holdsIDs := func(cell string) bool { return len(r.ids(cell, "")) > 0 }
 
 		switch {
@@ -124,11 +127,11 @@ func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 			r.isPeer = true
 		case isPersonalID(name):
 			r.isPeer = true
-			r.needsEvidence = !isMailingList && (isVague || isSubjectName(name))
-		case isVague && (f.noHeader || mayNameIDs(name)):
+			r.needsEvidence = !isMailingList && (isVague || colname.IsSubject(name))
+		case isVague && (f.NoHeader || mayNameIDs(name)):
 			r.skipsNumbers = !lacksName && !namesIDsOrPeople(name)
 			holdsCodes := hasCell(sample, c, holdsIDs) && !hasCell(sample, c, isWordOrTime)
-			r.needsEvidence = isBare && (namesIDs(name) || holdsCodes)
+			r.needsEvidence = isBare && (colname.NamesIDs(name) || holdsCodes)
 		default:
 			r.skipsNumbers = true
 		}
@@ -147,46 +150,46 @@ func (f *file) otherColumns(subjects *subjectReader, sample []textfile.Record,
 // mayIdentifyPeople reports whether a candidate column's name and values suggest that it holds
 // person ids.
 func (f *file) mayIdentifyPeople(r idCandidate, sample []textfile.Record) bool {
-	name := f.header[r.column]
-	if isPersonalID(name) || ownedID.MatchString(normalizeName(name)) {
+	name := f.Header[r.column]
+	if isPersonalID(name) || ownedID.MatchString(colname.Normalize(name)) {
 		return true
 	}
 
 	isCode := func(cell string) bool { return len(r.ids(cell, "")) > 0 && !isWordOrTime(cell) }
-	return (f.noHeader || namesIDsOrPeople(name)) && hasCell(sample, r.column, isCode)
+	return (f.NoHeader || namesIDsOrPeople(name)) && hasCell(sample, r.column, isCode)
 }
 
 func isPersonalID(name string) bool {
-	return idName.MatchString(foldName(name)) || isSubjectName(name)
+	return colname.IDName.MatchString(colname.Fold(name)) || colname.IsSubject(name)
 }
 
 func namesIDsOrPeople(name string) bool {
-	return namesIDs(name) || namesOwner.MatchString(foldName(name)) || namesOtherPerson(name)
+	return colname.NamesIDs(name) || namesOwner.MatchString(colname.Fold(name)) || namesOtherPerson(name)
 }
 
 func isWordOrTime(cell string) bool {
-	return !shapeOf(cell).hasDigit || questionValue(cell) == AnyDate
+	return !table.ShapeOf(cell).HasDigit || questionValue(cell) == AnyDate
 }
 
 // isBareID reports whether name is a generic id name that doesn't say what it identifies.
 func isBareID(name string) bool {
-	return slices.Contains([]string{"id", "uid", "uuid"}, foldName(name))
+	return slices.Contains([]string{"id", "uid", "uuid"}, colname.Fold(name))
 }
 
 // mayNameIDs reports whether a column with this name could hold ids. It is false for names such as
 // "Age" and "Score", and for a DataFrame's index.
 func mayNameIDs(name string) bool {
-	if indexName.MatchString(strings.TrimSpace(name)) {
+	if colname.IndexName.MatchString(strings.TrimSpace(name)) {
 		return false
 	}
-	return roleOfName(name) == roleUnclear || namesIDs(name) || namesOwner.MatchString(foldName(name))
+	return roleOfName(name) == roleUnclear || colname.NamesIDs(name) || namesOwner.MatchString(colname.Fold(name))
 }
 
 var (
-	namesOwner = regexp.MustCompile(`^(?:` + idOwners + `)`)
+	namesOwner = regexp.MustCompile(`^(?:` + colname.IdOwners + `)`)
 	// ownedID matches normalized column names that say whose id they hold, such as ga_client_id and
 	// fullVisitorId.
-	ownedID = regexp.MustCompile(`(?:` + idOwners + `)u*id$`)
+	ownedID = regexp.MustCompile(`(?:` + colname.IdOwners + `)u*id$`)
 )
 
 // otherReading returns the other column that a numeric Options.Column could mean: "2" can be a
@@ -194,18 +197,18 @@ var (
 // no ambiguity.
 func (f *file) otherReading(chosen column) idCandidate {
 	other := idCandidate{column: noColumn}
-	named := column(slices.IndexFunc(f.head, equalName(f.options.Column)))
-	position := parsePosition(f.options.Column)
+	named := column(slices.IndexFunc(f.Head, colname.Equal(f.options.Column)))
+	position := table.ParsePosition(f.options.Column)
 
 	switch {
 	case f.options.NoHeader, named == noColumn, int(position) >= f.width():
-	case !f.noHeader && numbersColumns(f.head):
+	case !f.NoHeader && table.NumbersColumns(f.Head):
 		// A header of numbers may really be a data row, so return a candidate even if the name and
 		// the position select the same column.
 		other.column = position
 	case named != chosen:
 		other.column = named
-		other.needsEvidence = f.noHeader
+		other.needsEvidence = f.NoHeader
 	}
 	return other
 }
@@ -213,38 +216,38 @@ func (f *file) otherReading(chosen column) idCandidate {
 // fieldsRival returns a candidate for the case that the id is only part of its cell, as in
 // 412::F::25. It reports true only if the cells may contain a delimiter that was neither specified
 // nor detected.
-func (f *file) fieldsRival(subjects *subjectReader, sample []textfile.Record) (idCandidate, bool) {
-	r := idCandidate{column: subjects.column, isFields: true}
-	mayBeUnsplit := subjects.isAlone || (f.noHeader && f.options.Column != "")
+func (f *file) fieldsRival(subjects *table.IDColumn, sample []textfile.Record) (idCandidate, bool) {
+	r := idCandidate{column: subjects.Column, isFields: true}
+	mayBeUnsplit := subjects.IsAlone || (f.NoHeader && f.options.Column != "")
 	hasFields := hasCell(sample, r.column, func(cell string) bool { return len(r.ids(cell, "")) > 0 })
 
-	r.needsEvidence = f.noHeader && hasCell(sample, r.column, func(cell string) bool {
+	r.needsEvidence = f.NoHeader && hasCell(sample, r.column, func(cell string) bool {
 		isJoined := strings.Contains(cell, "::") || strings.ContainsFunc(cell, unicode.IsSpace)
-		return isJoined && !holdsContact(cell)
+		return isJoined && !idcell.HoldsContact(cell)
 	})
-	return r, f.options.separator() == "" && mayBeUnsplit && hasFields
+	return r, f.options.Separator == "" && mayBeUnsplit && hasFields
 }
 
 // hasCell reports whether any row has a matching cell in column c.
 func hasCell(rows []textfile.Record, c column, matches func(string) bool) bool {
-	return slices.ContainsFunc(rows, func(r textfile.Record) bool { return matches(cellOf(r, c)) })
+	return slices.ContainsFunc(rows, func(r textfile.Record) bool { return matches(table.CellOf(r, c)) })
 }
 
 // ids extracts the possible ids from a trimmed cell, in the form that the server stores.
 func (r idCandidate) ids(cell, country string) []string {
 	found := []string{cell}
 	switch {
-	case r.isFields && (isPlainID(cell) || strings.HasPrefix(cell, "+")):
+	case r.isFields && (idcell.IsPlainID(cell) || strings.HasPrefix(cell, "+")):
 		return nil
 	case r.isFields:
-		found = slices.DeleteFunc(strings.FieldsFunc(cell, separatesFields), func(field string) bool {
-			return field == cell || isPlainAddress(field)
+		found = slices.DeleteFunc(strings.FieldsFunc(cell, idcell.SeparatesFields), func(field string) bool {
+			return field == cell || idcell.IsPlainAddress(field)
 		})
-	case isPlainID(cell):
-	case hasAddress(cell):
-		found = append(found, findAddresses(cell)...)
-	case looksLikePrefixedPhone(cell):
-		if number, err := parsePhone(cell, country); err == nil {
+	case idcell.IsPlainID(cell):
+	case idcell.HasAddress(cell):
+		found = append(found, idcell.FindAddresses(cell)...)
+	case idcell.LooksLikePrefixedPhone(cell):
+		if number, err := idcell.ParsePhone(cell, country); err == nil {
 			found = append(found, number)
 		}
 	case strings.Contains(cell, " "): // free text or a timestamp
@@ -259,16 +262,13 @@ func (r idCandidate) ids(cell, country string) []string {
 		isFraction := isNumeric && strings.Count(id, ".") == 1 && len(id) < fractionBytes
 		isAmount := r.skipsNumbers && !strings.HasPrefix(id, "+") &&
 			!strings.ContainsFunc(id, unicode.IsLetter)
-		return isAmount || isFraction || checkSubject(id) != nil
+		return isAmount || isFraction || idcell.CheckSubject(id) != nil
 	})
 }
 
 // fractionBytes is the minimum length at which a dotted number, such as 1234567890.1699999999, is
 // treated as an id rather than a decimal fraction.
 const fractionBytes = 12
-
-// separatesFields reports whether c is a possible delimiter, rather than part of an id or address.
-func separatesFields(c rune) bool { return !isHostLetter(c) && !strings.ContainsRune("-_.@+", c) }
 
 // kindOf returns the kind of a permission's channel: from the policy, or else from its name.
 func (o *Options) kindOf(permission string) event.ChannelKind {
@@ -279,23 +279,7 @@ func (o *Options) kindOf(permission string) event.ChannelKind {
 	}
 
 	_, channel := event.SplitPermission(permission)
-	kind, isKnown := event.ParseChannelKind(channel)
-	if !isKnown && isPhoneChannel(channel) {
-		return event.KindPhone
-	}
-	return kind
-}
-
-func reachesPhones(kind event.ChannelKind) bool {
-	return slices.Contains([]event.ChannelKind{
-		event.KindSMS, event.KindMessenger, event.KindFax, event.KindAutocall,
-		event.KindPhone,
-	}, kind)
-}
-
-func sendsMessages(kind event.ChannelKind) bool {
-	return reachesPhones(kind) ||
-		slices.Contains([]event.ChannelKind{event.KindEmail, event.KindPost, event.KindPush}, kind)
+	return event.KindByName(channel)
 }
 
 // IsDataTable reports whether the list is a data set, such as ratings for training, in which a
@@ -303,5 +287,5 @@ func sendsMessages(kind event.ChannelKind) bool {
 // calls.
 func (r *Reader) IsDataTable() bool {
 	o := r.options
-	return o.Permission != "" && !sendsMessages(o.kindOf(o.Permission))
+	return o.Permission != "" && !o.kindOf(o.Permission).SendsMessages()
 }

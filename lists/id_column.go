@@ -10,6 +10,9 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/subjectid"
+	"github.com/consentd/consentd/internal/table"
+	"github.com/consentd/consentd/internal/table/idcell"
+	"github.com/consentd/consentd/internal/table/rowerr"
 )
 
 // Records looks up ids for [Reader.ConfirmColumn], for one tenant and permission. A method returns
@@ -24,8 +27,8 @@ type Records interface {
 // ColumnUse describes how a list's ids will be used.
 type ColumnUse struct {
 	Permission string
-	// IsLasting is set if events will be recorded for the ids, or if the ids will be watched. A
-	// wrong column is then harmful even if it changes no current decision.
+	// IsLasting is set if events will be recorded for the ids. A wrong column is then harmful
+	// even if it changes no current decision.
 	IsLasting bool
 	// Warner, if set, lets a caller warn and continue when the stored records can't confirm a
 	// guessed id column. Callers without a Warner fail closed instead.
@@ -52,7 +55,7 @@ func (r *Reader) ConfirmColumn(ctx context.Context, records Records, use ColumnU
 	for _, f := range r.files {
 		guess, err := f.findGuess(use)
 		if err != nil {
-			return f.wrapError(err, len(r.files))
+			return f.wrapError(err)
 		}
 		if len(guess.rivals) == 0 {
 			continue
@@ -60,7 +63,7 @@ func (r *Reader) ConfirmColumn(ctx context.Context, records Records, use ColumnU
 
 		// Files that are parts of one table are evaluated together.
 		at := slices.IndexFunc(surveys, func(s *columnSurvey) bool {
-			return s.guess.column == guess.column && slices.Equal(s.file.header, f.header)
+			return s.guess.column == guess.column && slices.Equal(s.file.Header, f.Header)
 		})
 		if at < 0 {
 			at = len(surveys)
@@ -74,12 +77,12 @@ func (r *Reader) ConfirmColumn(ctx context.Context, records Records, use ColumnU
 
 	for _, s := range surveys {
 		if err := s.verdict(use.Warner != nil); err != nil {
-			return s.file.wrapError(err, len(r.files))
+			return s.file.wrapError(err)
 		}
 	}
 	for _, s := range surveys {
 		if others := s.plausibleRivals(); use.Warner != nil && len(others) > 0 {
-			use.Warner.WarnGuess(s.file.fullName(), s.file.candidateName(s.guess.column), others)
+			use.Warner.WarnGuess(s.file.FullName(), s.file.candidateName(s.guess.column), others)
 		}
 	}
 	return nil
@@ -192,7 +195,7 @@ func (s *columnSurvey) addFile(ctx context.Context, f *file, rivals []idCandidat
 		return failed == nil && !s.isSettled()
 	})
 	if err != nil {
-		return f.wrapError(err, 1)
+		return f.wrapError(err)
 	}
 	if failed != nil {
 		return failed
@@ -207,10 +210,10 @@ func (s *columnSurvey) hasRival(r idCandidate) bool {
 // addHeader queues the header cells that contain digits, because the header may be a data row.
 func (s *columnSurvey) addHeader(f *file) {
 	for _, r := range s.rivals {
-		if f.noHeader || int(r.column) >= len(f.head) {
+		if f.NoHeader || int(r.column) >= len(f.Head) {
 			continue
 		}
-		if cell := r.column.cell(f.head); shapeOf(cell).hasDigit {
+		if cell := r.column.Cell(f.Head); table.ShapeOf(cell).HasDigit {
 			s.addCell(r, cell, "", "")
 		}
 	}
@@ -219,7 +222,7 @@ func (s *columnSurvey) addHeader(f *file) {
 // addRow queues a row's ids for lookup, and flushes any queue that is full.
 func (s *columnSurvey) addRow(ctx context.Context, row *Row, country string) error {
 	subject := subjectid.Restored(row.Subject)
-	if isUnusable := checkSubject(subject) != nil || errors.Is(row.Err, errDamagedID); isUnusable {
+	if isUnusable := idcell.CheckSubject(subject) != nil || errors.Is(row.Err, idcell.ErrDamagedID); isUnusable {
 		return nil
 	}
 	if s.known == 0 {
@@ -228,7 +231,7 @@ func (s *columnSurvey) addRow(ctx context.Context, row *Row, country string) err
 
 	for _, r := range s.rivals {
 		if s.matters(r) && !r.contradicts {
-			s.addCell(r, r.column.cell(row.Fields), subject, country)
+			s.addCell(r, r.column.Cell(row.Fields), subject, country)
 		}
 	}
 	return s.lookUp(ctx, lookupSize)
@@ -305,7 +308,7 @@ func (s *columnSurvey) lookUpRival(
 		other, guessed := answers[i], answers[len(ids)+i]
 		s.decides = s.decides || guessed.isByRecord
 
-		// If the ids will be written to or watched, an ALLOW for the other column's id is a
+		// If the ids will be written to, an ALLOW for the other column's id is a
 		// conflict: that id would stay allowed after an opt-out under the guessed id.
 		keepsConsent := s.use.IsLasting && other.isAllowed
 		isHeader := subjects[i] == ""
@@ -357,8 +360,7 @@ func (s *columnSurvey) rejectsGuess(r *rivalEvidence, canWarn bool) bool {
 	isConfirmed := isSupported && (!r.hasRecords || s.decides)
 
 	// A wrong guess is tolerable if it only records consents under another id of the same person.
-	isWatched := s.file.options.SubjectsOnly
-	mayHarm := s.hasOptOuts || isWatched || s.guess.isBare || r.isFields
+	mayHarm := s.hasOptOuts || s.guess.isBare || r.isFields
 	return r.needsEvidence && !isConfirmed && mayHarm
 }
 
@@ -397,36 +399,31 @@ func (s *columnSurvey) verdict(canWarn bool) error {
 		case !s.rejectsGuess(r, canWarn):
 			continue
 		case r.isFields:
-			return optionError(OptionSeparator, reasonSeveralSubjects,
+			return rowerr.Needs(OptionSeparator, rowerr.SeveralSubjects,
 				"the ids appear to contain several fields, such as an id and a rating")
 		case f.options.Column != "":
-			return optionError(OptionNoHeader, reasonSeveralSubjects, "ambiguous column %s: it "+
-				"may be a position or a name in the first row", quoteValue(f.options.Column))
+			return rowerr.Needs(OptionNoHeader, rowerr.SeveralSubjects, "ambiguous column %s: it "+
+				"may be a position or a name in the first row", rowerr.Quote(f.options.Column))
 		}
 
 		name := f.candidateName(r.column)
 		names = append(names, name)
 		if r.hasRecords {
-			cause = "records exist for ids in " + quoteValue(name)
+			cause = "records exist for ids in " + rowerr.Quote(name)
 		}
 	}
 
 	if len(names) == 1 {
 		return nil
 	}
-	return &RowError{
-		reason:  reasonSeveralSubjects,
-		missing: OptionColumn,
-		columns: names,
-		message: fmt.Sprintf("ambiguous id column: the candidates are %s, and %s",
-			quoteNames(names), cause),
-	}
+	return rowerr.NeedsColumn(names, fmt.Sprintf("ambiguous id column: the candidates are %s, and %s",
+		rowerr.QuoteAll(names), cause))
 }
 
 // candidateName returns the name by which Options.Column selects a column.
 func (f *file) candidateName(c column) string {
-	if f.noHeader {
-		return positionName(c)
+	if f.NoHeader {
+		return table.PositionName(c)
 	}
-	return strings.TrimSpace(f.header[c])
+	return strings.TrimSpace(f.Header[c])
 }

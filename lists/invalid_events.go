@@ -82,11 +82,8 @@ func (f *file) holdsEvents() (bool, error) {
 	}
 
 	found := false
-	err := f.read(func(in io.Reader) error {
-		events, err := f.eventRows(in)
-		if err != nil {
-			return err
-		}
+	err := f.Read(func(in io.Reader) error {
+		events := f.eventRows(in)
 
 		first, err := events.nextText()
 		if err != nil {
@@ -95,7 +92,7 @@ func (f *file) holdsEvents() (bool, error) {
 		_, invalid := parseEvent(first.text)
 		// If the list is only being checked, treat {"subject": "anna"} as a table row, not as an
 		// event without a kind.
-		found = (invalid == nil && !f.options.isAudience()) || outlineEvent(first.text).isEvent()
+		found = (invalid == nil && !f.options.DenialsOnly) || outlineEvent(first.text).isEvent()
 
 		for i := 1; i < maxSampledEvents && !found; i++ {
 			// The text is empty at EOF or on error. The error is reported when the rows are read.

@@ -7,16 +7,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 
-	"github.com/tidwall/gjson"
-
 	"github.com/consentd/consentd/internal/api/strictjson"
 	"github.com/consentd/consentd/internal/lib/textfile"
+	"github.com/consentd/consentd/internal/table"
+	"github.com/consentd/consentd/internal/table/colname"
+	"github.com/consentd/consentd/internal/table/rowerr"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -29,9 +28,9 @@ type eventRows struct {
 	held      heldRows
 }
 
-// next is like read, but applies KeepDenials, and prefetches the stored blocking events for
+// Next is like read, but applies KeepDenials, and prefetches the stored blocking events for
 // upcoming rows.
-func (e *eventRows) next(row *Row) (err error) {
+func (e *eventRows) Next(row *Row) (err error) {
 	if e.documents == nil || e.file.options.held == nil {
 		*row, _, err = e.read()
 		return err
@@ -89,12 +88,8 @@ func (e *eventRows) startLookup(id string) *heldSubject {
 }
 
 // eventRows returns an iterator over the file's events.
-func (f *file) eventRows(in io.Reader) (*eventRows, error) {
-	lines, err := f.lines(in)
-	if err != nil {
-		return nil, err
-	}
-
+func (f *file) eventRows(in io.Reader) *eventRows {
+	lines := f.Lines(in)
 	events := &eventRows{lines: lines, file: f}
 	switch f.json {
 	case jsonLines:
@@ -103,7 +98,7 @@ func (f *file) eventRows(in io.Reader) (*eventRows, error) {
 	default:
 		events.values = textfile.NewValues(lines, f.json == jsonArray)
 	}
-	return events, nil
+	return events
 }
 
 // eventText is the raw JSON of an event, which may be invalid.
@@ -140,7 +135,7 @@ func (e *eventRows) read() (row Row, document string, err error) {
 		row := Row{Line: next.line, Subject: next.document}
 		switch {
 		case next.isLong || len(next.text) > textfile.RowBytes:
-			row.rejectEvent(next.text, unreadableRow(textfile.ErrRowTooLong))
+			row.rejectEvent(next.text, rowerr.Unreadable(textfile.ErrRowTooLong))
 		case !e.readEvent(&row, next.text):
 			continue
 		}
@@ -153,7 +148,7 @@ func (e *eventRows) read() (row Row, document string, err error) {
 // the import time.
 func (o *Options) applyDefaults(event *consentv1.Event) error {
 	if event.GetKind() == consentv1.EventKind_EVENT_KIND_UNSPECIFIED {
-		return rowError(reasonUnusableValue, "the event has no kind")
+		return rowerr.New(reasonUnusableValue, "the event has no kind")
 	}
 	if event.OccurredAt == nil && !o.At.IsZero() {
 		event.OccurredAt = o.defaultTime().first()
@@ -164,13 +159,16 @@ func (o *Options) applyDefaults(event *consentv1.Event) error {
 		isUndatedDenial := isDenial(event) && !isNewOptOut
 		isUndatedConsent := isConsent(event) && !o.NewConsents
 		event.Undated = isUndatedDenial || isUndatedConsent
+		if isNewOptOut {
+			event.OccurredAt = o.newOptOutTime()
+		}
 	}
 	switch {
 	case isDenial(event):
 	case event.OccurredAt == nil:
 		return errNoTime
 	case !event.OccurredAt.IsValid() || !isRecordable(event.OccurredAt.AsTime()):
-		return rowError(reasonUnreadableTime,
+		return rowerr.New(reasonUnreadableTime,
 			"the event's time is outside the years 1970 to 2248")
 	}
 	if event.GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED &&
@@ -184,7 +182,7 @@ func (o *Options) applyDefaults(event *consentv1.Event) error {
 
 // jsonError returns the error for an invalid line.
 func jsonError(err error) error {
-	return rowError(reasonUnreadableRow, "invalid consent.v1.Event JSON: %s",
+	return rowerr.New(rowerr.UnreadableRow, "invalid consent.v1.Event JSON: %s",
 		strings.TrimPrefix(err.Error(), strictjson.Root+": "))
 }
 
@@ -214,11 +212,11 @@ func (f *file) inspectEvents(lines *textfile.Lines, start []byte) error {
 		return f.checkDocument()
 	}
 	isArray := bytes.HasPrefix(bytes.TrimSpace(start), []byte("["))
-	first, err := firstNonBlankLine(lines) // may overwrite the bytes in start
+	first, err := firstNonBlankLine(lines)
 	text := strings.TrimSpace(first.Text)
 	switch {
 	case errors.Is(err, io.EOF):
-		return errEmpty
+		return table.ErrEmpty
 	case err != nil:
 		return err
 	case isArray:
@@ -235,7 +233,7 @@ func (f *file) inspectEvents(lines *textfile.Lines, start []byte) error {
 
 // checkDocument verifies that the whole file can be read and isn't empty.
 func (f *file) checkDocument() error {
-	empty := errEmpty
+	empty := table.ErrEmpty
 	err := f.eachRow(func(Row) bool {
 		empty = nil
 		return true
@@ -243,238 +241,35 @@ func (f *file) checkDocument() error {
 	return cmp.Or(err, empty)
 }
 
-// emptyArray matches the list that an API returns on a day without rows.
-var emptyArray = regexp.MustCompile(`^\x{feff}?\s*\[\s*\]\s*$`)
-
-// inspectEmptyArray reports whether the text is an empty JSON array, and if so sets the file's
-// format. Such a file fits all options, because no row lacks a column.
-func (f *file) inspectEmptyArray(start []byte) bool {
-	if !emptyArray.Match(start) {
-		return false
+// inspectContacts reads JSON objects as a table, and fails unless they appear to be people.
+func (f *file) inspectContacts(start []byte) error {
+	o := f.options
+	isAudience := o.SubjectsOnly || o.DenialsOnly // consents are ignored
+	err := f.InspectObjects(start)
+	isOtherJSON := errors.Is(err, table.ErrTooManyKeys) && !isAudience
+	if isOtherJSON || errors.Is(err, table.ErrNoObject) {
+		return errNotEvents
 	}
-
-	f.format = NDJSON
-	f.json = jsonArray
-	f.isObjects = true
-	f.delimiter = ","
-	f.lineEnd = "\r\n"
-	return true
-}
-
-// isEmptyArray reports whether the file is [], which is both a list of events and a table.
-func (f *file) isEmptyArray() bool { return f.format == NDJSON && f.isObjects }
-
-// nameColumnsOfEmptyArrays gives a list that has only empty arrays the columns that the options
-// name, so that it is read and written like a table with only a header.
-func (r *Reader) nameColumnsOfEmptyArrays() {
-	if slices.ContainsFunc(r.files, func(f *file) bool { return !f.isEmptyArray() }) {
-		return
-	}
-
-	r.mergeHeader([]string{cmp.Or(r.options.Column, "id")})
-	r.mergeHeader(r.options.FurtherColumns)
-	r.mergeHeader(slices.Sorted(maps.Keys(r.options.ColumnMeanings)))
-}
-
-// maxObjectKeys limits the number of columns in a JSON table.
-const maxObjectKeys = 1000
-
-// isAudience reports whether the list is read only for its ids or opt-outs, ignoring its consents.
-func (o *Options) isAudience() bool { return o.SubjectsOnly || o.DenialsOnly }
-
-// inspectObjects reads JSON objects as a table: each object is a row, and its keys are columns.
-// Nested keys are prefixed with their parent key.
-func (f *file) inspectObjects() error {
-	f.header = nil
-	err := f.read(func(in io.Reader) error {
-		objects, err := f.objects(in)
-		if err != nil {
-			return err
-		}
-
-		// Reading the objects accumulates their keys in objects.header.
-		err = each(objects.Next, func(textfile.Record) bool {
-			return len(objects.header) <= maxObjectKeys
-		})
-		f.header = objects.header
-		switch {
-		case len(f.header) <= maxObjectKeys:
-		case f.options.isAudience():
-			return fmt.Errorf("the objects have more than %d different keys: export only the "+
-				"needed ones, such as with jq -c '{user_id}'", maxObjectKeys)
-		default:
-			return errNotEvents
-		}
-		return err
-	})
 	if err != nil {
 		return err
 	}
 
-	lacks := func(name string) bool { return !slices.Contains(f.header, name) }
+	lacks := func(name string) bool { return !slices.Contains(f.Header, name) }
 	isWatched := !slices.ContainsFunc([]string{"type", "time", "subject", "allowed"}, lacks)
 	if isWatched {
 		return errWatched
 	}
 
-	f.format = f.options.Format
-	f.isObjects = true
-	f.delimiter = ","
-	f.lineEnd = "\r\n"
-	f.startLine = 1
-
+	f.format = o.Format
 	switch {
-	case f.options.Column != "", slices.ContainsFunc(f.header, isSubjectName):
-	case !f.options.isAudience():
+	case o.Column != "", slices.ContainsFunc(f.Header, colname.IsSubject):
+	case !isAudience:
 		return errNotEvents
-	case !slices.ContainsFunc(f.header, namesIDs):
-		return optionError(OptionColumn, reasonNoSubject, "no id key found among %s",
-			quoteNames(f.header))
-	}
-	f.layout, err = newLayout(f.options, f)
-	return err
-}
-
-// objectReader converts JSON objects into records. The first record is a header with their keys.
-type objectReader struct {
-	values  *textfile.Values
-	header  []string       // keys in the order of their first appearance
-	columns map[string]int // index in header
-	known   int            // number of keys found by the initial scan; 0 during that scan
-	started bool
-	options *Options
-	text    string // raw JSON of the last record
-}
-
-func (f *file) objects(in io.Reader) (*objectReader, error) {
-	lines, err := f.lines(in)
-	if err != nil {
-		return nil, err
-	}
-	r := &objectReader{
-		values:  textfile.NewValues(lines, f.json == jsonArray),
-		header:  slices.Clone(f.header[:f.ownColumns()]),
-		columns: map[string]int{},
-		known:   f.ownColumns(),
-		options: f.options,
-	}
-	for i, name := range r.header {
-		r.columns[name] = i
-	}
-	return r, nil
-}
-
-// Next returns the next object, and io.EOF after the last.
-func (r *objectReader) Next() (textfile.Record, error) {
-	if r.known > 0 && !r.started {
-		r.started = true
-		return textfile.Record{Line: 1, Cells: r.header}, nil
-	}
-
-	text, line, err := r.values.Next()
-	if err != nil {
-		return textfile.Record{}, err
-	}
-	row := textfile.Record{Line: line}
-	if len(text) > textfile.RowBytes {
-		row.Err = textfile.ErrRowTooLong
-		return row, nil
-	}
-	if text[0] != '{' {
-		return textfile.Record{}, errNotEvents
-	}
-
-	r.text = string(text)
-	row.Cells = make([]string, len(r.header))
-	if row.Err = r.readMembers(&row, gjson.Parse(r.text), ""); row.Err != nil {
-		row.Cells = nil
-	}
-	return row, nil
-}
-
-// lastObject returns the raw JSON of the last row read, or "" if the list isn't a JSON table.
-func (r *Reader) lastObject() string {
-	if table, isTable := r.rows.(*tableRows); isTable {
-		if objects, isJSON := table.records.(*objectReader); isJSON {
-			return objects.text
-		}
-	}
-	return ""
-}
-
-// readMembers reads each member of an object into a cell. name is the column prefix for a nested
-// object.
-func (r *objectReader) readMembers(row *textfile.Record, object gjson.Result, name string) error {
-	for member, value := range object.ForEach {
-		key := member.Str
-		if name != "" {
-			key = name + " " + key
-		}
-
-		var err error
-		switch {
-		case value.IsObject() && r.isFlattened(key):
-			err = r.readMembers(row, value, key)
-		case value.IsArray():
-			err = r.readItems(row, value, key)
-		default:
-			err = r.set(row, key, textfile.ValueText(value))
-		}
-		if err != nil {
-			return err
-		}
+	case !slices.ContainsFunc(f.Header, colname.NamesIDs):
+		return rowerr.Needs(OptionColumn, rowerr.NoSubject, "no id key found among %s",
+			rowerr.QuoteAll(f.Header))
 	}
 	return nil
-}
-
-// isFlattened reports whether a nested object is expanded into columns. If only specific id columns
-// are read, objects that don't contain them aren't expanded, because their keys may be arbitrary
-// data such as item ids.
-func (r *objectReader) isFlattened(name string) bool {
-	o := r.options
-	if !o.SubjectsOnly || o.Column == "" {
-		return true
-	}
-
-	isInside := func(column string) bool {
-		rest, found := strings.CutPrefix(normalizeName(column), normalizeName(name))
-		return found && rest != ""
-	}
-	return isInside(o.Column) || slices.ContainsFunc(o.FurtherColumns, isInside)
-}
-
-// readItems stores an array in one cell as a comma-separated list, and rejects nested values. With
-// SubjectsOnly, it stores any non-empty array as raw JSON instead. With DenialsOnly, it stores raw
-// JSON if the array has nested values, or holds several ids. Several aliases are always stored as
-// raw JSON, because an alias may contain a comma.
-func (r *objectReader) readItems(row *textfile.Record, array gjson.Result, name string) error {
-	o := r.options
-	var items []string
-	for _, item := range array.ForEach {
-		isNested := item.Type == gjson.JSON
-		isSecond := len(items) == 1
-		switch {
-		case o.SubjectsOnly, isSecond && r.holdsAliases(name),
-			o.DenialsOnly && (isNested || isSecond && r.holdsIDs(name)):
-			return r.set(row, name, array.Raw)
-		case isNested:
-			return fmt.Errorf("%s contains an unsupported nested array: export the "+
-				"list as CSV", name)
-		}
-		items = append(items, textfile.ValueText(item))
-	}
-	return r.set(row, name, strings.Join(items, ", "))
-}
-
-// holdsIDs reports whether the key name may be the id column.
-func (r *objectReader) holdsIDs(name string) bool {
-	return isSubjectName(name) || normalizeName(r.options.Column) == normalizeName(name)
-}
-
-// holdsAliases reports whether the key name is an alias column.
-func (r *objectReader) holdsAliases(name string) bool {
-	return slices.ContainsFunc(r.options.FurtherColumns,
-		func(column string) bool { return normalizeName(column) == normalizeName(name) })
 }
 
 func scalarText(value json.Token) string {
@@ -482,24 +277,4 @@ func scalarText(value json.Token) string {
 		return ""
 	}
 	return fmt.Sprint(value)
-}
-
-// set stores a key's value in the row, adding a column if the key is new. It rejects a duplicate
-// key with a different value, because dropping either value could lose an opt-out.
-func (r *objectReader) set(row *textfile.Record, name, text string) error {
-	at, known := r.columns[name]
-	if !known && r.known > 0 {
-		return errChanged
-	}
-	if !known {
-		at = len(r.header)
-		r.columns[name] = at
-		r.header = append(r.header, name)
-		row.Cells = append(row.Cells, "")
-	}
-	if cell := row.Cells[at]; cell != "" && cell != text {
-		return fmt.Errorf("duplicate key %q", name)
-	}
-	row.Cells[at] = text
-	return nil
 }

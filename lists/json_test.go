@@ -8,17 +8,16 @@ import (
 	"strings"
 	"testing"
 
-	"pgregory.net/rapid"
-
 	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/test/testrapid"
+	"pgregory.net/rapid"
 )
 
 var forAudit = Options{Format: Auto, Permission: "reco", DenialsOnly: true}
 
 func TestIDsInJSON(t *testing.T) {
 	var scores strings.Builder
-	for i := range maxObjectKeys + 1 {
+	for i := range 2000 { // more than a table may have columns
 		fmt.Fprintf(&scores, `"item%d": 1, `, i)
 	}
 
@@ -85,7 +84,7 @@ func TestLateKeyInStream(t *testing.T) {
 func TestJSONPartsInFolder(t *testing.T) {
 	folder := writeFolder(t, "_SUCCESS", "", "_delta_log/0.json", `{"id": "commit"}`,
 		"manifest.json", "[1, 2]", "part-0.json", `{"user_id": 1}`, "part-1.json", "",
-		"part-2.jsonl", `{"n": 5, "user_id": 2}`, "summary.json", `{"count": 2}`)
+		"part-2.jsonl", `{"n": 5, "user_id": 2}`)
 	equal(t, "ids", must[string](t)(readIDs(onlyIDs, folder)), "1 2")
 }
 

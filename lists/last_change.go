@@ -3,6 +3,8 @@ package lists
 import (
 	"regexp"
 	"time"
+
+	"github.com/consentd/consentd/internal/table/idcell"
 )
 
 // lastChange is a row's last-modified time, from a column such as updated_at. It is only an upper
@@ -51,7 +53,7 @@ func (s *inferredSchema) changeColumns(header []string) []consentColumn {
 
 // add reads a cell from a last-modified column.
 func (c *lastChange) add(column *consentColumn, cell string) {
-	if isNull(cell) || isZeroTime(cell) {
+	if idcell.IsNull(cell) || isZeroTime(cell) {
 		return
 	}
 

@@ -7,10 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"pgregory.net/rapid"
-
 	"github.com/consentd/consentd/internal/test/testrapid"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"pgregory.net/rapid"
 )
 
 // tableOptions returns the options for a table of ids, with mappings such as "granted_at=since".
@@ -206,6 +205,9 @@ func TestConsentTables(t *testing.T) {
 
 			event := row.Events[0]
 			lag := event.OccurredAt.AsTime().Sub(changes[i])
+			if !yes && changes[i].Hour() == 0 { // midnight ends its day
+				lag -= 24*time.Hour - time.Millisecond
+			}
 			isOptOutAtChange := lag >= 0 && lag < time.Second && !event.Undated
 			if (yes && lag > 0) || (!yes && !isOptOutAtChange) {
 				rt.Fatalf("row %d = %s, want a consent no later than %v or an opt-out at that "+

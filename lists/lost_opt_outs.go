@@ -3,6 +3,8 @@ package lists
 import (
 	"errors"
 	"slices"
+
+	"github.com/consentd/consentd/internal/table/rowerr"
 )
 
 // hidesOptOut reports whether a table row's error may have caused an opt-out to be lost.
@@ -16,11 +18,12 @@ func (f *file) hidesOptOut(r *Row) bool {
 	switch {
 	case !isRejected:
 		return false
-	case why.reason == reasonLostDenial:
-	case why.reason == reasonUnreadableRow:
+	case why.Reason() == reasonLostDenial:
+	case why.Reason() == rowerr.UnreadableRow:
 		return !f.excludesOptOuts() // the row's content is unknown
 	case errors.Is(err, errNoStatus): // the missing status may have been an opt-out
 	case r.Err != nil && r.MissedPhone != nil: // the unparsed phone number is the row's only id
+		return f.options.MayUsePhones()
 	default:
 		return false
 	}

@@ -6,6 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/consentd/consentd/internal/table"
+	"github.com/consentd/consentd/internal/table/colname"
+	"github.com/consentd/consentd/internal/table/rowerr"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -24,7 +27,7 @@ type mailchimpExport struct {
 	others []column
 }
 
-var errNoStatus = rowError(reasonNoTime,
+var errNoStatus = rowerr.New(reasonNoTime,
 	"unknown contact status: UNSUB_TIME and CLEAN_TIME are both empty")
 
 // newMailchimpExport detects the export type from the UNSUB_TIME and CLEAN_TIME columns. Exports of
@@ -34,7 +37,7 @@ func newMailchimpExport(o *Options, f *file, s *inferredSchema) (*mailchimpExpor
 	found := map[string]column{}
 	for _, name := range []string{"OPTIN_TIME", "CONFIRM_TIME", "CONFIRM_IP", "LAST_CHANGED",
 		"UNSUB_TIME", "CLEAN_TIME"} {
-		c, err := findColumn(f.header, name)
+		c, err := table.FindColumn(f.Header, name)
 		if err != nil {
 			return nil, err
 		}
@@ -46,16 +49,16 @@ func newMailchimpExport(o *Options, f *file, s *inferredSchema) (*mailchimpExpor
 
 	m := &mailchimpExport{
 		options:         o,
-		file:            f.name,
+		file:            f.Name,
 		optinTime:       found["OPTIN_TIME"],
 		confirmIP:       found["CONFIRM_IP"],
 		hasStatusColumn: slices.Contains(s.roles, roleStatus),
 	}
 	if c := found["LAST_CHANGED"]; c != noColumn {
-		m.lastChanged = consentColumn{column: c, name: f.header[c], dates: s.profile.columns[c].dates}
+		m.lastChanged = consentColumn{column: c, name: f.Header[c], dates: s.profile.columns[c].dates}
 	}
-	for i, name := range f.header {
-		isOther := slices.Contains(strings.Fields(s.tool.Others), foldName(name))
+	for i, name := range f.Header {
+		isOther := slices.Contains(strings.Fields(s.tool.Others), colname.Fold(name))
 		if isOther && s.roles[i] <= roleOther {
 			m.others = append(m.others, column(i))
 		}
@@ -69,12 +72,12 @@ func newMailchimpExport(o *Options, f *file, s *inferredSchema) (*mailchimpExpor
 		m.status = statusUnsubscribed
 	case isCleaned:
 		m.status = statusBounced
-	case strings.HasPrefix(normalizeName(f.name), "nonsubscribed"):
+	case strings.HasPrefix(colname.Normalize(f.Name), "nonsubscribed"):
 		m.status = statusNone
 	default:
 		m.status = statusSubscribed
 		for _, name := range []string{"OPTIN_TIME", "CONFIRM_TIME"} {
-			if _, err := requireColumn(f.header, name); err != nil {
+			if _, err := table.RequireColumn(f.Header, name); err != nil {
 				return nil, fmt.Errorf("%w: not a Mailchimp audience export", err)
 			}
 		}
@@ -95,7 +98,7 @@ func (m *mailchimpExport) excludesConsents() bool {
 // CONFIRM_IP shows that the person confirmed. LAST_CHANGED is the fallback timestamp.
 func (m *mailchimpExport) complete(state *consentState, cells []string) error {
 	for _, c := range m.others {
-		if strings.Contains(strings.ToLower(c.cell(cells)), "abuse complaint") {
+		if strings.Contains(strings.ToLower(c.Cell(cells)), "abuse complaint") {
 			state.addDenial(statusComplained, interval{})
 		}
 	}
@@ -118,9 +121,9 @@ func (m *mailchimpExport) complete(state *consentState, cells []string) error {
 	switch {
 	case m.status == statusNone:
 		state.agreed = interval{}
-	case m.optinTime.cell(cells) == "":
+	case m.optinTime.Cell(cells) == "":
 		state.agreed, state.confirmed = state.confirmed, interval{}
-	case !state.confirmed.start.After(state.agreed.start), m.confirmIP.cell(cells) == "":
+	case !state.confirmed.start.After(state.agreed.start), m.confirmIP.Cell(cells) == "":
 		state.confirmed = interval{}
 	}
 	if !state.changed.start.After(state.agreed.start) {
@@ -136,9 +139,9 @@ func (m *mailchimpExport) complete(state *consentState, cells []string) error {
 	if !state.agreed.isZero() {
 		return nil
 	}
-	if m.lastChanged.dates != nil && m.lastChanged.cell(cells) != "" {
+	if m.lastChanged.dates != nil && m.lastChanged.Cell(cells) != "" {
 		var err error
-		if state.created, err = m.lastChanged.dates.read(m.lastChanged.cell(cells)); err != nil {
+		if state.created, err = m.lastChanged.dates.read(m.lastChanged.Cell(cells)); err != nil {
 			state.createdErr = columnError(&m.lastChanged, err)
 		}
 	} else if m.options.At.IsZero() {
@@ -151,7 +154,7 @@ func (m *mailchimpExport) complete(state *consentState, cells []string) error {
 // rather than by IP address or row hash, which would be personal data.
 func (m *mailchimpExport) evidence(line int, cells []string) *consentv1.Evidence {
 	e := &consentv1.Evidence{NoticeVersion: m.options.NoticeVersion}
-	if m.optinTime.cell(cells) != "" {
+	if m.optinTime.Cell(cells) != "" {
 		const longest = 480 // maximum file name length in bytes
 		file := strings.ToValidUTF8(m.file[:min(len(m.file), longest)], "")
 		e.Method, e.Source = consentv1.Method_METHOD_WEB_FORM, string(Mailchimp)

@@ -86,11 +86,11 @@ func TestMailchimpRows(t *testing.T) {
 	}
 	days := regexp.MustCompile(`\b\d\b`)
 	shorten := strings.NewReplacer(" newsletter/email", "",
-		" by web_form from mailchimp in list.csv:2", " proven", "2019-01-0", "", "T00:00:00", "")
+		" by web_form from mailchimp in list.csv:2", " proven", "2019-01-0", "", "T09:00:00", "")
 	for _, group := range tests {
 		for _, tt := range group.rows {
 			t.Run(tt[0], func(t *testing.T) {
-				cells := days.ReplaceAllString(","+tt[1], `"2019-01-0$0 00:00:00"`)
+				cells := days.ReplaceAllString(","+tt[1], `"2019-01-0$0 09:00:00"`)
 				cells = strings.NewReplacer(",a,", ",a@example.org,", "ip", "192.0.2.1").Replace(cells)
 				rows := readList(t, mailchimpOptions,
 					"\xef\xbb\xbf"+group.header+"\r\n"+cells[1:]+"\r\n")

@@ -6,13 +6,15 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/consentd/consentd/internal/table"
+	"github.com/consentd/consentd/internal/table/rowerr"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // mappedLayout reads CSV using the caller's column mapping.
 type mappedLayout struct {
 	options         *Options
-	subjects        subjectReader
+	subjects        table.IDColumn
 	fields          []mappedField
 	consent         *consentColumns     // reads consents and opt-outs from unmapped columns
 	defaultsToGrant bool                // a row without any event is a consent
@@ -34,13 +36,13 @@ type mappedField struct {
 }
 
 var (
-	errNothingToRecord = rowError(reasonNothing, "the row has nothing to record")
-	errTooLong         = rowError(reasonUnusableValue, "value is too long")
-	errFactsTime       = optionError(OptionAt, reasonNoTime, "missing timestamp for the "+
+	errNothingToRecord = rowerr.New(reasonNothing, "the row has nothing to record")
+	errTooLong         = rowerr.New(reasonUnusableValue, "value is too long")
+	errFactsTime       = rowerr.Needs(OptionAt, reasonNoTime, "missing timestamp for the "+
 		"attributes: map facts_at to a non-empty column")
-	errGrantTime = optionError(OptionAt, reasonNoTime,
+	errGrantTime = rowerr.Needs(OptionAt, reasonNoTime,
 		"missing consent timestamp: map granted_at to a non-empty column")
-	errEmptyConsent = rowError(reasonNoTime, "the row shows no consent: fill in its time, or add "+
+	errEmptyConsent = rowerr.New(reasonNoTime, "the row shows no consent: fill in its time, or add "+
 		"--all-rows granted if everybody on the list has consented")
 )
 
@@ -56,15 +58,15 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 		if !isMapped {
 			continue
 		}
-		c, err := requireColumn(f.header, name)
+		c, err := table.RequireColumn(f.Header, name)
 		if err != nil {
 			return nil, fmt.Errorf("field %s: %w", fd.name, err)
 		}
 		mayAllow := fd.group == eventField && !isDenialKind(fd.kind)
-		if mayAllow && IsNegativeName(f.header[c], o.Permission) {
+		if mayAllow && IsNegativeName(f.Header[c], o.Permission) {
 			return nil, fmt.Errorf("field %s: the name of column %s suggests an opt-out, so "+
 				"nothing was recorded: map it to withdrawn_at, or rename it if it has consents",
-				fd.name, quoteValue(f.header[c]))
+				fd.name, rowerr.Quote(f.Header[c]))
 		}
 
 		l.fields = append(l.fields, mappedField{field: fd, column: c})
@@ -86,15 +88,15 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 		uses[c] = l.fields[i].name
 	}
 
-	subject, err := s.findSubject(o, f.header)
+	subject, err := s.findSubject(o, f.Header)
 	if err != nil {
 		return nil, err
 	}
 	l.subjects = f.newSubjectReader(o, subject)
-	l.subjects.isPhone = l.subjects.isPhone || s.profile.columns[subject].holdsPhones()
+	l.subjects.IsPhone = l.subjects.IsPhone || s.profile.columns[subject].holdsPhones()
 
 	l.consent = s.consentColumns(o, f, append(mapped, subject))
-	l.consent.changes = s.changeColumns(f.header)
+	l.consent.changes = s.changeColumns(f.Header)
 	l.inspectGrantColumn(s)
 	s.describeTable(f, l.consent, subject)
 
@@ -103,7 +105,7 @@ func newMappedLayout(o *Options, f *file) (*mappedLayout, error) {
 	if err := l.checkTitle(f); err != nil {
 		return nil, err
 	}
-	return l, nil
+	return l, f.SetIDs(&l.subjects)
 }
 
 // checkTitle returns an error if a name such as unsubscribed.csv says that all rows are opt-outs,
@@ -128,7 +130,7 @@ func (l *mappedLayout) checkTitle(f *file) error {
 	}
 	return fmt.Errorf("the name %s says that its people have opted out, but the mapped columns "+
 		"show no opt-out in line %d, so nothing was recorded: add --all-rows %s, or change the "+
-		"name if it is wrong", quoteValue(title), line,
+		"name if it is wrong", rowerr.Quote(title), line,
 		strings.ToLower(strings.TrimPrefix(denialKinds[meaning].String(), "EVENT_KIND_")))
 }
 
@@ -163,12 +165,12 @@ func (l *mappedLayout) read(row *Row, cells []string) {
 		return
 	}
 
-	if l.subjects.keepsOptOut(row.Subject, err) {
+	if keepsOptOut(&l.subjects, row.Subject, err) {
 		l.readEvents(row, b, cells)
 	}
 	row.keepDenials(err)
 	row.Undecided = row.LeftOut != nil
-	row.LostOptOut = l.subjects.hidesPerson(l.subjects.cell(cells)) && l.hasOptOut(cells)
+	row.LostOptOut = hidesPerson(&l.subjects, l.subjects.Cell(cells)) && l.hasOptOut(cells)
 }
 
 // readEvents populates row's events after its id has been parsed.
@@ -293,7 +295,7 @@ func (l *mappedLayout) readFields(b *eventBuilder, cells []string) mappedRow {
 	}}
 
 	for _, f := range l.fields {
-		cell := f.cell(cells)
+		cell := f.Cell(cells)
 		if cell == "" {
 			continue
 		}

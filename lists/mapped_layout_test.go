@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/lib/textfile"
+	"github.com/consentd/consentd/internal/table/idcell"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -86,7 +87,7 @@ func TestMappedColumns(t *testing.T) {
 		{"an address in place of a time", "granted_at=b@example.org",
 			"! granted_at: (redacted) isn't a valid time: " +
 				"use 2019-05-25 10:11:12, 2019-05-25T10:11:12Z or 25.05.2019 10:11"},
-		{"no subject", "subject= ;source=x", "! " + errNoSubject.Error()},
+		{"no subject", "subject= ;source=x", "! " + idcell.ErrNoSubject.Error()},
 		{"too long a subject", "subject=" + long[:257] + ";source=x",
 			"! id is too long: 257 bytes (limit 256)"},
 	} {
@@ -151,7 +152,7 @@ func TestNDJSON(t *testing.T) {
 		{3, "granted 2020-01-02T03:04:05 all v2"},
 		{4, "withdrawn - all"},
 		{5, "! the event has no kind"},
-		{6, "! " + errNoSubject.Error()},
+		{6, "! " + idcell.ErrNoSubject.Error()},
 		{7, "! invalid consent.v1.Event JSON: "},
 		{8, "! invalid consent.v1.Event JSON"},
 		{9, "! 2090-01-02 03:04:05 UTC is in the future: import the row again after that time"},

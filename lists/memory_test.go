@@ -19,7 +19,7 @@ func TestOpenFiles(t *testing.T) {
 		inMemory := must[*Reader](t)(OpenFiles(t.Context(), files, list.o))
 		want := readAll(t, openList(t, list.o, shop+list.file))
 		diff := cmp.Diff(want, readAll(t, inMemory), protocmp.Transform(),
-			cmp.AllowUnexported(Row{}),
+			cmp.AllowUnexported(Row{}, interval{}),
 			cmp.Comparer(func(a, b error) bool { return fmt.Sprint(a) == fmt.Sprint(b) }))
 		if diff != "" || len(want) == 0 {
 			t.Errorf("OpenFiles(%s) rows are empty or mismatch (-disk +memory):\n%s",

@@ -3,10 +3,12 @@ package lists
 import (
 	"slices"
 	"strings"
+
+	"github.com/consentd/consentd/internal/table/colname"
 )
 
 // isMissingMark reports whether cell is a missing-value marker from R, pandas or a data warehouse.
-// Unlike the values that isNull accepts, these can be real data in some columns: NA is Namibia.
+// Unlike the values that IsNull accepts, these can be real data in some columns: NA is Namibia.
 func isMissingMark(cell string) bool {
 	cell = strings.TrimSpace(cell)
 	if cell == "NA" || cell == "NaT" { // "Na" and "Nat" are names
@@ -20,7 +22,7 @@ func isMissingMark(cell string) bool {
 // mapping takes precedence over the detected role.
 func (o *Options) holdsTimesOrAnswers(name string, role columnRole) bool {
 	for _, f := range fields {
-		if mapped := o.Columns[f.name]; mapped != "" && foldName(mapped) == foldName(name) {
+		if mapped := o.Columns[f.name]; mapped != "" && colname.Fold(mapped) == colname.Fold(name) {
 			return f.isTime()
 		}
 	}

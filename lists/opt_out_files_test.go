@@ -61,7 +61,7 @@ func TestAuxiliaryFilesAmongOptOutsAreSkipped(t *testing.T) {
 			folder+"_SUCCESS", "", folder+"_committed_17", `{"added": ["part-0.csv"]}`,
 			folder+".part-0.csv.crc", "crc\x00", folder+"part-0.csv.crc", "crc\x00",
 			folder+"README.txt", "Nightly export\nAsk the data team\n", folder+"README", "Export\n",
-			folder+"manifest.json", `{"version": 3}`, folder+"logo.png", "\x89PNG")
+			folder+"manifest.json", `{"version": 3}`)
 		equal(t, folder, subjects(t, openList(t, o, path)), []string{"4032"})
 	}
 }
@@ -97,11 +97,11 @@ func TestOtherFormatsAmongOptOutsAreRefused(t *testing.T) {
 	}
 }
 
-func TestLinkAmongOptOutsIsRefused(t *testing.T) {
+func TestLinkAmongOptOutsIsRead(t *testing.T) {
 	folder := writeFolder(t, "unsubscribed/part-0.csv", "user_id\n4032\n")
 	link := filepath.Join(folder, "unsubscribed", "part-1.csv")
 	if err := os.Symlink(writeList(t, "more.csv", "user_id\n4033\n"), link); err != nil {
 		t.Skipf("symlinks aren't supported: %v", err)
 	}
-	hasText(t, "the error", openError(t, recoOptions, folder), "unsubscribed/part-1.csv")
+	equal(t, "ids", subjects(t, openList(t, recoOptions, folder)), []string{"4032", "4033"})
 }

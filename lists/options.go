@@ -9,14 +9,16 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/lib/dates"
 	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/table"
+	"github.com/consentd/consentd/internal/table/colname"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // Format is the file format of a list.
@@ -118,7 +120,7 @@ type Options struct {
 	ListRows map[string]consentv1.EventKind
 	// Lists overrides the options for individual lists, by Schema.List. An entry replaces all
 	// options except Format, Permission, Answers, SubjectsOnly, Unmarked, Stdin, MaxUnpacked,
-	// IgnoreBought and Now.
+	// IgnoreBought, KeepsOptOuts and Now.
 	Lists map[string]Options
 	// Undecided accepts a plain id list even without AllRows. Only its blocking events are read,
 	// and Schema.IsPlain is set.
@@ -147,13 +149,8 @@ type Options struct {
 	// columns that have it. A cell such as "a,b" yields itself and its parts. With Country, a phone
 	// number in any of these columns also yields its E.164 form.
 	FurtherColumns []string
-	// LiteralAliases reads each alias cell as one id, and as a phone number only in a phone column.
-	// Set it if aliases do more than add opt-outs, because another reading may be another person.
-	LiteralAliases bool
-	// Delimiter separates the cells of CSV. If it is 0, it is detected for each file: a comma,
-	// semicolon, tab, pipe or control character.
-	Delimiter rune
-	// Separator is a delimiter of any length, such as "::", or Whitespace. It overrides Delimiter.
+	// Separator is a delimiter of any length, such as "::", or Whitespace. If it is empty, it is
+	// detected for each file: a comma, semicolon, tab, pipe or control character.
 	Separator string
 	// NoHeader declares that the first row of a table is data. Columns are then named by position.
 	NoHeader bool
@@ -163,9 +160,10 @@ type Options struct {
 	// SubjectsOnly reads only the ids of CSV, without events. A file with one column may then lack a
 	// header.
 	SubjectsOnly bool
-	// KeepBlank returns the blank rows of a text file as rows without an id, instead of skipping
-	// them. In a single-column list, this includes empty lines.
-	KeepBlank bool
+	// KeepsOptOuts lets Open succeed although one of several files can't be read. The rows then
+	// have only their blocking events, and the caller must report Reader.Unread.
+	KeepsOptOuts bool
+
 	// Unmarked disables Row.Duplicate, so that memory use doesn't depend on the length of the list.
 	Unmarked bool
 	// Stdin is the input for the path "-". Open reads it to its end, and buffers it, so that it is
@@ -184,12 +182,18 @@ type Options struct {
 // Whitespace is the Options.Separator that stands for any run of spaces and tabs.
 const Whitespace = textfile.Whitespace
 
-// separator returns the caller's delimiter, or "" if it is to be detected.
-func (o *Options) separator() string {
-	if o.Separator == "" && o.Delimiter != 0 {
-		return string(o.Delimiter)
+// tableOptions returns the options that concern formats and ids.
+func (o *Options) tableOptions() *table.Options {
+	return &table.Options{
+		Column:            o.Column,
+		Aliases:           o.FurtherColumns,
+		Country:           o.Country,
+		Separator:         o.Separator,
+		NoHeader:          o.NoHeader,
+		Encoding:          o.Encoding,
+		ReadsAllColumns:   !o.SubjectsOnly,
+		KeepsNestedArrays: o.DenialsOnly,
 	}
-	return o.Separator
 }
 
 // IsBought reports whether the list comes from a third party, such as an agency. Its consents prove
@@ -202,6 +206,11 @@ func (o *Options) now() time.Time { return cmp.Or(o.Now, time.Now()) }
 func (o *Options) defaultTime() interval {
 	length := max(0, o.AtLatest.Sub(o.At)) + time.Millisecond
 	return interval{start: o.At.UTC(), length: length, undated: true}
+}
+
+// newOptOutTime returns the time that NewOptOuts gives. An export may really start at midnight.
+func (o *Options) newOptOutTime() *timestamppb.Timestamp {
+	return timestamppb.New(dates.OffMidnight(o.defaultTime().last().AsTime()))
 }
 
 // importTime returns the time for blocking events without a timestamp: o.At if set, or else now. In
@@ -240,22 +249,10 @@ func (o *Options) normalize() error {
 	return o.checkOtherFormat()
 }
 
-// isDelimiter reports whether a character can separate cells.
-func isDelimiter(c rune) bool {
-	switch c {
-	case '"', '\r', '\n', utf8.RuneError:
-		return false
-	}
-	return utf8.ValidRune(c)
-}
-
 // checkValues validates the options that apply to all formats.
 func (o *Options) checkValues() error {
-	if d := o.Delimiter; d != 0 && !isDelimiter(d) {
-		return fmt.Errorf("invalid delimiter %q", d)
-	}
-	if strings.ContainsFunc(o.Separator, func(c rune) bool { return !isDelimiter(c) }) {
-		return fmt.Errorf("invalid delimiter %q", o.Separator)
+	if err := o.tableOptions().Validate(); err != nil {
+		return err
 	}
 	if !o.At.IsZero() && !isRecordable(o.At) {
 		return fmt.Errorf("invalid time %s: the year must be from 1970 to 2248",
@@ -319,14 +316,14 @@ var columnMeanings = map[string]columnRole{
 // unrecognized name gets roleOther.
 func (o *Options) roleGiven(name string) (role columnRole, given bool) {
 	for column, meaning := range o.ColumnMeanings {
-		if foldName(column) == foldName(name) {
+		if colname.Fold(column) == colname.Fold(name) {
 			return columnMeanings[meaning], true
 		}
 	}
 
 	isAlias := slices.ContainsFunc(o.FurtherColumns, func(further string) bool {
-		at := parsePosition(further)
-		return foldName(further) == foldName(name) || (at != noColumn && name == positionName(at))
+		at := table.ParsePosition(further)
+		return colname.Fold(further) == colname.Fold(name) || (at != noColumn && name == table.PositionName(at))
 	})
 	if isAlias && roleOfName(name) == roleUnclear {
 		return roleOther, true

@@ -1,7 +1,6 @@
 package lists
 
 import (
-	"bufio"
 	"cmp"
 	"errors"
 	"io"
@@ -9,7 +8,8 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/internal/lib/textfile"
-	"github.com/consentd/consentd/lists/internal/xlsx"
+	"github.com/consentd/consentd/internal/table"
+	"github.com/consentd/consentd/internal/table/xlsx"
 )
 
 // addedColumn is the name prefix of the columns that consentd adds to a list. They only reflect
@@ -37,32 +37,32 @@ type Output struct {
 
 // Output returns the format for writing the rows back. It fails for a list without columns.
 func (r *Reader) Output() (*Output, error) {
-	if len(r.header) == 0 {
-		return nil, errNoColumns
+	if len(r.parts.Header) == 0 {
+		return nil, table.ErrNoColumns
 	}
 	first := r.files[0]
 	o := &Output{
-		isWorkbook: first.book != nil,
-		encoding:   first.encoding,
-		delimiter:  first.delimiter,
-		lineEnd:    cmp.Or(first.lineEnd, "\n"),
+		isWorkbook: first.Sheet != nil,
+		encoding:   first.Encoding,
+		delimiter:  first.Delimiter,
+		lineEnd:    cmp.Or(first.LineEnd, "\n"),
 		noHeader:   true,
 		isData:     r.IsDataTable(),
 	}
 	for _, f := range r.files {
-		if f.encoding != o.encoding {
+		if f.Encoding != o.encoding {
 			o.encoding = textfile.UTF8
 		}
-		o.noHeader = o.noHeader && f.noHeader
+		o.noHeader = o.noHeader && f.NoHeader
 	}
-	for i, name := range r.header {
+	for i, name := range r.parts.Header {
 		if !isAddedColumn(name) {
 			o.header, o.kept = append(o.header, name), append(o.kept, i)
 		}
 	}
 
-	for _, ids := range idColumnsOf(r) {
-		for _, at := range ids.indexes {
+	for _, f := range r.files {
+		for _, at := range f.IDPositions() {
 			if i := slices.Index(o.kept, at); i >= 0 && !slices.Contains(o.ids, i) {
 				o.ids = append(o.ids, i)
 			}
@@ -70,8 +70,6 @@ func (r *Reader) Output() (*Output, error) {
 	}
 	return o, nil
 }
-
-var errNoColumns = errors.New("can't write the list as a table: it has no columns")
 
 // IsDataTable returns the result of [Reader.IsDataTable] for the list.
 func (o *Output) IsDataTable() bool { return o.isData }
@@ -99,7 +97,7 @@ func (o *Output) Cells(row Row) []string {
 // OutputWriter writes rows in the format of an Output.
 type OutputWriter struct {
 	book *xlsx.Writer // nil for CSV
-	text *Writer
+	text *table.Writer
 	end  io.Closer // flushes the encoder; nil for UTF-8
 	ids  []int     // see Output.ids
 }
@@ -138,11 +136,7 @@ func (o *Output) NewWriter(w io.Writer, isASCII bool, added ...string) (*OutputW
 		}
 	}
 
-	out.text = &Writer{
-		out:       bufio.NewWriterSize(w, textfile.SampleBytes),
-		delimiter: o.delimiter,
-		lineEnd:   o.lineEnd,
-	}
+	out.text = table.NewCellWriter(w, o.delimiter, o.lineEnd)
 	if header == nil {
 		return out, nil
 	}
@@ -156,11 +150,11 @@ func (w *OutputWriter) Write(cells []string) error {
 		return w.book.Write(cells)
 	}
 
-	escaped := escapeFormulas(cells)
+	escaped := table.EscapeFormulas(cells)
 	for _, at := range w.ids {
-		escaped[at] = escapeData(cells[at])
+		escaped[at] = table.EscapeData(cells[at])
 	}
-	return w.text.write(escaped)
+	return w.text.WriteCells(escaped)
 }
 
 // Close completes the file. It doesn't close the underlying writer.

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/google/go-cmp/cmp"
-
+	"github.com/consentd/consentd/internal/lib/dates"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/google/go-cmp/cmp"
 )
 
 // writeBack reads a file, and writes its rows back with an added column.
@@ -190,7 +190,7 @@ func TestOptionsOfSingleLists(t *testing.T) {
 	file := func(id string) MemoryFile {
 		return MemoryFile{Name: "list.csv", Data: []byte("E-Mail\n" + id + "@example.org\n")}
 	}
-	at, err := ParseTime("2026-06-01", nil)
+	at, err := dates.ParseRange("2026-06-01", nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,13 +8,15 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/internal/lib/dates"
+	"github.com/consentd/consentd/internal/lib/textfile"
+	"github.com/consentd/consentd/internal/table/rowerr"
 )
 
 // newTimes returns a timeColumn that has observed the given values.
 func newTimes(zone *time.Location, values ...string) *timeColumn {
 	column := &timeColumn{dates.NewColumn(dates.UnknownOrder), dates.NewColumnZone("", zone)}
 	for _, value := range values {
-		column.Observe(cleanText(value))
+		column.Observe(textfile.Clean(value))
 	}
 	return column
 }
@@ -83,7 +85,7 @@ func TestParseTime(t *testing.T) {
 		"2026-10-25 02:30:00":       "2026-10-25 00:30:00 to 2026-10-25 01:30:00, from the last",
 		"2026-10-25":                "2026-10-24 22:00:00 to 2026-10-25 22:59:59.999, a date",
 	} {
-		at := must[TimeRange](t)(ParseTime(text, berlin))
+		at := must[dates.Range](t)(dates.ParseRange(text, berlin))
 		between := formatInterval(at.Earliest, at.Latest)
 		got := between
 		if at.IsDate {
@@ -109,7 +111,7 @@ func TestParseTimeErrors(t *testing.T) {
 		"1700000000": "isn't a valid time: use",
 		"1/2/2026":   "ambiguous day and month",
 	} {
-		_, err := ParseTime(text, time.UTC)
+		_, err := dates.ParseRange(text, time.UTC)
 		hasText(t, text, err, want)
 	}
 }
@@ -163,12 +165,12 @@ func TestQuotedValues(t *testing.T) {
 		strings.Repeat("ü", 40): `"` + strings.Repeat("ü", 40) + `"`,
 		strings.Repeat("ü", 41): "(redacted)", "a@example.org": "(redacted)", "\xff": "(redacted)",
 	} {
-		equal(t, value, quoteValue(value), want)
+		equal(t, value, rowerr.Quote(value), want)
 	}
 }
 
 func TestAmbiguousFlagSuggestsISO(t *testing.T) {
-	_, err := ParseTime("03/04/2026", nil)
+	_, err := dates.ParseRange("03/04/2026", nil)
 	hasText(t, "ParseTime", err, "YYYY-MM-DD")
 }
 

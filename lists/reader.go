@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"hash/maphash"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/internal/lib/textfile"
+	"github.com/consentd/consentd/internal/table"
+	"github.com/consentd/consentd/internal/table/colname"
+	"github.com/consentd/consentd/internal/table/rowerr"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -22,9 +25,6 @@ type Row struct {
 	// Subject is the person's id as it appears in the list. It is also set in invalid rows, if it
 	// could be read.
 	Subject string
-	// InvalidSubject is set if only ids are read, and Subject is the text of an invalid id cell,
-	// such as NULL. Otherwise a non-empty Subject was read reliably, even if Err is set.
-	InvalidSubject bool
 	// AlsoKnownAs holds the aliases from Options.FurtherColumns. If an id looks formula-escaped,
 	// such as '-7a, it also holds the unescaped form.
 	AlsoKnownAs []string
@@ -62,35 +62,35 @@ type Row struct {
 	// a mangled id. Err or LeftOut gives the reason.
 	LostOptOut bool
 
-	isOtherID map[string]bool // OtherIDs as a set, because a row may have thousands
+	// Repeats are the events in Events that Reader.EndOwnConsents has added.
+	Repeats []*consentv1.Event
+
+	consentedAt interval        // the latest consent in the row, even if it has no event
+	isOtherID   map[string]bool // OtherIDs as a set, because a row may have thousands
 }
 
 // Reader reads the rows of one or several lists. It isn't safe for concurrent use.
 type Reader struct {
-	fileSet
+	options *Options
+	input   table.Input
+	files   []*file
+	parts   *table.Parts // the same files
 
-	mixed      *UnclearTableError // a table that mixes purposes; if set, all rows are rejected
-	header     []string           // column names of all files
-	questions  []Question
-	current    int                 // index of the file that is being read
-	rows       rowSource           // reads the current file; nil until it is opened
-	row        Row                 // the current row, reused to avoid an allocation
-	number     uint64              // rows returned so far
-	in         io.Closer           // the current file
-	read       int64               // bytes read so far
+	skipped []string // the names of the files and sheets without a list
+	notes   []*file  // those of them that are searched for opt-outs
+	unread  []error  // for each file that may hold opt-outs, why it isn't read
+
+	mixed       *UnclearTableError // a table that mixes purposes; if set, all rows are rejected
+	questions   []Question
+	endsConsent func(number uint64) bool // see EndOwnConsents
+
+	pass   *table.Pass[Row]
+	row    Row    // the current row, reused to avoid an allocation
+	number uint64 // rows returned so far
+
 	seen       map[uint64]struct{} // hashes of the ids so far
 	seed       maphash.Seed
 	duplicates uint64 // rows with an id that was seen before
-	uneven     unevenRows
-
-	// copiesJSON appends each object's raw JSON as an extra cell. NewCopyWriter sets it.
-	copiesJSON bool
-}
-
-// rowSource reads the rows of one file.
-type rowSource interface {
-	// next reads the next row into row. It returns io.EOF at the end of the file.
-	next(row *Row) error
 }
 
 // Open returns a reader of the lists at the paths: files, ZIPs, folders, or "-" for standard input.
@@ -98,63 +98,82 @@ type rowSource interface {
 // before the first row is read. The error names the file that can't be read, is empty or lacks a
 // column.
 func Open(paths []string, o Options) (*Reader, error) {
-	sources := make([]source, len(paths))
-	for i, name := range paths {
-		sources[i] = source{name, func(s *fileSet) error { return s.addPath(name) }}
-	}
-	return open(sources, o)
+	return open(o, len(paths), func(r *Reader, i int) error { return r.addPath(paths[i]) })
+}
+
+// MemoryFile is a file in memory, such as an upload.
+type MemoryFile struct {
+	Name string
+	Data []byte
 }
 
 // OpenFiles is like Open for in-memory files. It never writes to disk, and rejects gzipped files.
 // Once ctx is done, reads fail with the context's error.
 func OpenFiles(ctx context.Context, files []MemoryFile, o Options) (*Reader, error) {
-	sources := make([]source, len(files))
-	for i, f := range files {
-		sources[i] = source{f.Name, func(s *fileSet) error { return s.addMemoryFile(ctx, f) }}
-	}
-	return open(sources, o)
+	return open(o, len(files), func(r *Reader, i int) error {
+		found, err := r.input.Memory(ctx, files[i].Name, files[i].Data)
+		if err != nil {
+			return err
+		}
+		return r.addGroup(files[i].Name, "", found)
+	})
 }
 
-// source is a path or a file in memory.
-type source struct {
-	name string
-	add  func(*fileSet) error
-}
-
-func open(sources []source, o Options) (*Reader, error) {
+// open calls add with the index of each source, and prepares the files for reading.
+func open(o Options, sources int, add func(*Reader, int) error) (*Reader, error) {
 	if err := o.normalize(); err != nil {
 		return nil, err
 	}
-	if len(sources) == 0 {
+	if sources == 0 {
 		return nil, errors.New("no list specified")
 	}
+
 	r := &Reader{
-		fileSet: fileSet{options: &o},
+		options: &o,
+		input:   table.Input{Stdin: o.Stdin, MaxUnpacked: o.MaxUnpacked},
 		seen:    map[uint64]struct{}{},
 		seed:    maphash.MakeSeed(),
 	}
-	for _, from := range sources {
-		if err := r.addInspected(from); err != nil {
-			return nil, errors.Join(err, r.Close())
+	for i := range sources {
+		if err := add(r, i); err != nil {
+			return nil, errors.Join(err, r.input.Close())
 		}
 	}
-	if err := r.checkAliasColumns(); err != nil {
-		return nil, errors.Join(err, r.Close())
+	if err := r.prepare(); err != nil {
+		return nil, errors.Join(err, r.input.Close())
 	}
-	for _, f := range r.files {
-		f.positions = r.mergeHeader(f.header)
-	}
-	r.nameColumnsOfEmptyArrays()
-	r.separateAnswers()
-	if err := r.limitAllRows(); err != nil {
-		return nil, errors.Join(err, r.Close())
-	}
-	if err := r.findQuestions(); err != nil {
-		return nil, errors.Join(err, r.Close())
+	return r, nil
+}
+
+// prepare joins the inspected files, and finds their questions.
+func (r *Reader) prepare() (err error) {
+	if len(r.unread) > 0 && (len(r.files) == 0 || !r.options.KeepsOptOuts) {
+		return r.unread[0]
 	}
 
+	files := make([]*table.File, len(r.files))
+	for i, f := range r.files {
+		files[i] = &f.File
+	}
+	if r.parts, err = table.Join(files); err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(r.files, func(f *file) bool { return !f.IsEmptyArray() }) {
+		r.parts.AddColumns(slices.Sorted(maps.Keys(r.options.ColumnMeanings)))
+	}
+	r.pass = table.NewPass(r.parts, func(part int, in io.Reader) (table.Source[Row], error) {
+		return r.files[part].rows(in, r.parts)
+	})
+
+	r.separateAnswers()
+	if err := r.limitAllRows(); err != nil {
+		return err
+	}
+	if err := r.findQuestions(); err != nil {
+		return err
+	}
 	r.mixed = r.findMixed()
-	return r, nil
+	return nil
 }
 
 // separateAnswers keeps the user's answers (Options.Answers) per file if several files have the
@@ -172,13 +191,13 @@ func (r *Reader) separateAnswers() {
 		}
 		about := strings.TrimSpace(numberedName + " " + f.about)
 		isShared := slices.ContainsFunc(r.files, func(o *file) bool {
-			return o != f && slices.Equal(sortedKeys(o.header), sortedKeys(f.header))
+			return o != f && slices.Equal(sortedKeys(o.Header), sortedKeys(f.Header))
 		})
-		if !isShared && r.options.Answers.find(r.options.Permission, f.header, about) == nil {
+		if !isShared && r.options.Answers.find(r.options.Permission, f.Header, about) == nil {
 			continue
 		}
 		f.about = about
-		f.consent.answers = r.options.Answers.listFor(r.options.Permission, f.header, f.about)
+		f.consent.answers = r.options.Answers.listFor(r.options.Permission, f.Header, f.about)
 		for j := range r.files[i].schema.Examples {
 			row := &f.schema.Examples[j]
 			*row = Row{File: row.File, Line: row.Line, Fields: row.Fields}
@@ -192,14 +211,14 @@ func (r *Reader) separateAnswers() {
 // may imply a subscription status, as "unsubscribed/" does.
 func (f *file) nameInAnswers() string {
 	if f.hasMeaningfulFolder() {
-		return f.fullName()
+		return f.FullName()
 	}
-	return strings.TrimPrefix(f.fullName(), f.folder)
+	return strings.TrimPrefix(f.FullName(), f.Folder)
 }
 
 // isCalled reports whether name matches the file's name, path or sheet name.
 func (f *file) isCalled(name string) bool {
-	return slices.ContainsFunc([]string{f.sheetName(), f.name, f.folder + f.name}, equalName(name))
+	return slices.ContainsFunc([]string{f.SheetName(), f.Name, f.Folder + f.Name}, colname.Equal(name))
 }
 
 // limitAllRows validates the names in Options.ListRows and Options.ColumnMeanings. If there are
@@ -207,13 +226,13 @@ func (f *file) isCalled(name string) bool {
 func (r *Reader) limitAllRows() error {
 	for name := range r.options.ListRows {
 		if !slices.ContainsFunc(r.files, func(f *file) bool { return f.isCalled(name) }) {
-			return fmt.Errorf("file or sheet %s not found", quoteValue(name))
+			return fmt.Errorf("file or sheet %s not found", rowerr.Quote(name))
 		}
 	}
 	for name := range r.options.ColumnMeanings {
-		if !slices.ContainsFunc(r.header, func(other string) bool { return foldName(other) == foldName(name) }) {
+		if !slices.ContainsFunc(r.parts.Header, func(other string) bool { return colname.Fold(other) == colname.Fold(name) }) {
 			return fmt.Errorf("column %s not found (available: %s)",
-				quoteValue(name), quoteNames(r.header))
+				rowerr.Quote(name), rowerr.QuoteAll(r.parts.Header))
 		}
 	}
 	if r.isOneTable() {
@@ -228,128 +247,62 @@ func (r *Reader) limitAllRows() error {
 	return nil
 }
 
-// mergeHeader adds a file's new columns to the common header, and returns each column's index in
-// that header. Duplicate names within a file remain separate columns.
-func (r *Reader) mergeHeader(header []string) []int {
-	keyOf := func(name string) string { return strings.ToLower(strings.TrimSpace(name)) }
-	free := map[string][]int{}
-	for at, name := range r.header {
-		free[keyOf(name)] = append(free[keyOf(name)], at)
-	}
-
-	positions := make([]int, len(header))
-	for i, name := range header {
-		if same := free[keyOf(name)]; len(same) > 0 {
-			positions[i], free[keyOf(name)] = same[0], same[1:]
-			continue
-		}
-		positions[i] = len(r.header)
-		r.header = append(r.header, name)
-	}
-	return positions
-}
-
 // Header returns the column names of all files, each once, in the order of their first appearance.
 // It is nil for NDJSON.
-func (r *Reader) Header() []string { return slices.Clone(r.header) }
+func (r *Reader) Header() []string { return slices.Clone(r.parts.Header) }
 
 // Duplicates returns the number of valid rows read so far that repeat an earlier row's id.
 func (r *Reader) Duplicates() uint64 { return r.duplicates }
 
 // Warnings describes the irregularities that may hide an opt-out or apply it to the wrong person,
 // although the rows were read. Call it after the last row.
-func (r *Reader) Warnings() []string {
-	warnings := []string{r.absentAliasWarning(), r.groupedAliasWarning(), r.uneven.warning()}
-	return slices.DeleteFunc(warnings, func(warning string) bool { return warning == "" })
+func (r *Reader) Warnings() []string { return r.parts.Warnings() }
+
+// HashedColumns returns the email and phone columns that contained hashes in the rows read so far.
+// A hash matches only records stored under the same hash.
+func (r *Reader) HashedColumns() []string { return r.parts.HashedColumns() }
+
+// HasFurtherColumns reports whether Options.FurtherColumns names a column.
+func (r *Reader) HasFurtherColumns() bool { return len(r.options.FurtherColumns) > 0 }
+
+// UnusedIDColumns returns the columns that appear to hold ids, but aren't read. Without
+// Options.SubjectsOnly, there are none.
+func (r *Reader) UnusedIDColumns() []string {
+	if !r.options.SubjectsOnly {
+		return nil
+	}
+	return r.parts.UnusedIDColumns()
 }
 
-// Progress returns the number of bytes read so far, and the size of all lists. The total is 0 if it
-// isn't known.
-func (r *Reader) Progress() (done, total int64) {
-	for _, f := range r.files {
-		if f.size == 0 {
-			return r.read, 0
-		}
-		total += f.size
-	}
-	return r.read, total
-}
+// Paths returns the files on disk that are read. An output must not overwrite any of them.
+func (r *Reader) Paths() []string { return r.parts.Paths() }
+
+// Unread returns an error for each file that can't be read, or nil: see Options.KeepsOptOuts.
+func (r *Reader) Unread() []error { return slices.Clone(r.unread) }
+
+// Progress returns the number of bytes read so far, and the size of all lists.
+func (r *Reader) Progress() (done, total int64) { return r.pass.Progress() }
 
 // Next returns the next row, or io.EOF if there are no more. Any other error is fatal: a file
 // became unreadable, or changed since it was opened. Per-row errors are reported in the Row.
 func (r *Reader) Next() (Row, error) {
-	for r.current < len(r.files) {
-		f := r.files[r.current]
-		switch err := r.nextIn(f); {
-		case err == nil:
-			r.completeRow(&r.row, f)
-			return r.row, nil
-		case errors.Is(err, io.EOF):
-			r.current++
-		default:
-			return Row{}, fmt.Errorf("%s: %w", f.label(1), err)
-		}
+	part, err := r.pass.Next(&r.row)
+	if err != nil {
+		return Row{}, err
 	}
-	return Row{}, io.EOF
-}
-
-// nextIn reads the next row of a file into r.row. It opens the file if necessary, and closes it
-// after the last row.
-func (r *Reader) nextIn(f *file) error {
-	if r.rows == nil {
-		in, err := f.open()
-		if err != nil {
-			return err
-		}
-		rows, err := f.rows(textfile.CountBytes(in, &r.read))
-		if err != nil {
-			return errors.Join(err, in.Close())
-		}
-		r.rows, r.in = rows, in
-	}
-
-	err := r.rows.next(&r.row)
-	if err == nil {
-		return nil
-	}
-	if closeErr := r.closeRows(); closeErr != nil && errors.Is(err, io.EOF) {
-		return closeErr
-	}
-	return err
-}
-
-func (r *Reader) closeRows() error {
-	if r.rows == nil {
-		return nil
-	}
-	r.rows = nil
-	return r.in.Close()
+	r.completeRow(&r.row, r.files[part])
+	return r.row, nil
 }
 
 // completeRow sets the fields of a row that depend on the other rows and files.
 func (r *Reader) completeRow(row *Row, f *file) {
 	r.number++
-	row.File = f.fullName()
+	row.File = f.FullName()
 	row.List = f.list
 	row.Number = r.number
-	if table, isTable := r.rows.(*tableRows); isTable && table.isUneven {
-		r.uneven.add(row)
-	}
-
-	// Reorder the cells to match the common header.
-	if row.Fields != nil && len(r.files) > 1 {
-		cells := make([]string, len(r.header))
-		for i, at := range f.positions {
-			cells[at] = row.Fields[i]
-		}
-		row.Fields = cells
-	}
-	if r.copiesJSON && row.Fields != nil {
-		row.Fields = append(slices.Clip(row.Fields), r.lastObject())
-	}
 
 	if r.mixed != nil {
-		row.Err, row.LeftOut = rowError(reasonUnusableValue, "%w", r.mixed), nil
+		row.Err, row.LeftOut = rowerr.New(reasonUnusableValue, "%w", r.mixed), nil
 	}
 
 	// Opt-outs in an ignored list are dropped on purpose, so they don't count as lost.
@@ -375,6 +328,12 @@ func (r *Reader) completeRow(row *Row, f *file) {
 			return isGrant || !isDenial(e)
 		})
 	}
+	if r.endsConsent != nil && r.endsConsent(row.Number) {
+		row.endOwnConsent(f.options.now())
+	}
+	if len(r.unread) > 0 {
+		row.Events = onlyDenials(row.Events) // the unread file may withdraw any consent
+	}
 	if isIgnored {
 		row.Ignored = row.Events
 		row.Events = nil
@@ -393,47 +352,32 @@ func (r *Reader) completeRow(row *Row, f *file) {
 
 // Reset makes Next start again at the first row.
 func (r *Reader) Reset() error {
-	err := r.closeRows()
-	r.current, r.number, r.read, r.duplicates = 0, 0, 0, 0
-	r.uneven = unevenRows{}
+	r.number, r.duplicates = 0, 0
 	clear(r.seen)
-	return err
+	return r.pass.Reset()
 }
 
 // Close closes all files. It must be called whether or not the reader was read to its end.
-func (r *Reader) Close() error {
-	errs := []error{r.closeRows()}
-	for _, archive := range r.zips {
-		errs = append(errs, archive.Close())
-	}
-	r.zips = nil
-	return errors.Join(errs...)
-}
+func (r *Reader) Close() error { return errors.Join(r.pass.Close(), r.input.Close()) }
 
 // RowError describes why a row is invalid. It is wrapped by Row.Err and Row.LeftOut, and by errors
 // from Open that setting an option could fix.
-type RowError struct {
-	reason, message string
-	missing         Option
-	open            []openCell // cells that the user must classify
-	columns         []string   // candidate id columns
-	cause           error      // underlying error, if any
-}
+type RowError = rowerr.Error
 
 // Option is the name of a field of Options.
-type Option string
+type Option = rowerr.Option
 
 // Options that can resolve a row error.
 const (
 	OptionAnswers    Option = "Answers" // a value is unrecognized: see Reader.Questions
 	OptionAllRows    Option = "AllRows"
 	OptionAt         Option = "At"
-	OptionColumn     Option = "Column"
-	OptionCountry    Option = "Country"
+	OptionColumn            = rowerr.OptionColumn
+	OptionCountry           = rowerr.OptionCountry
 	OptionDateOrder  Option = "DateOrder"
-	OptionNoHeader   Option = "NoHeader"
+	OptionNoHeader          = rowerr.OptionNoHeader
 	OptionPermission Option = "Permission"
-	OptionSeparator  Option = "Separator"
+	OptionSeparator         = rowerr.OptionSeparator
 )
 
 // Options that supply evidence for a list's consents.
@@ -443,53 +387,15 @@ const (
 	OptionNoticeVersion Option = "NoticeVersion"
 )
 
-// Missing returns the option that can make the row or list usable, or "" if there is none.
-func (e *RowError) Missing() Option { return e.missing }
-
-// Columns returns the candidate id columns, if Missing returns OptionColumn.
-func (e *RowError) Columns() []string { return e.columns }
-
-// Unwrap returns the cause.
-func (e *RowError) Unwrap() error { return e.cause }
-
-// Error returns a message that describes the problem, with a remedy if there is one.
-func (e *RowError) Error() string { return e.message }
-
-// Reason returns a stable code in upper snake case, for statistics.
-func (e *RowError) Reason() string { return e.reason }
-
-// Values of RowError.Reason.
+// Values of RowError.Reason, in addition to those of package rowerr.
 const (
-	reasonUnreadableRow = "UNREADABLE_ROW" // can't be split, decoded or parsed
-	reasonNoSubject     = "NO_SUBJECT"     // the id is missing
-	// The id is too long, or isn't the required address or phone number.
-	reasonUnusableSubject = "UNUSABLE_SUBJECT"
-	reasonSeveralSubjects = "SEVERAL_SUBJECTS" // one consent for several people
-	reasonNoTime          = "NO_TIME"          // the event has no time
-	reasonUnreadableTime  = "UNREADABLE_TIME"  // ambiguous, impossible, or not a time
-	reasonFutureTime      = "FUTURE_TIME"      // a consent in the future
-	reasonUnusableValue   = "UNUSABLE_VALUE"   // a cell that is invalid for its field
-	reasonUnknownStatus   = "UNKNOWN_STATUS"   // a word without a known meaning
-	reasonLostDenial      = "LOST_DENIAL"      // an opt-out with an invalid id
-	reasonHeldDenial      = "HELD_DENIAL"      // the event could override a stored opt-out
-	reasonLeftOut         = "LEFT_OUT"         // the user chose to skip such rows
-	reasonNothing         = "NOTHING_TO_RECORD"
+	reasonNoTime         = "NO_TIME"         // the event has no time
+	reasonUnreadableTime = "UNREADABLE_TIME" // ambiguous, impossible, or not a time
+	reasonFutureTime     = "FUTURE_TIME"     // a consent in the future
+	reasonUnusableValue  = "UNUSABLE_VALUE"  // a cell that is invalid for its field
+	reasonUnknownStatus  = "UNKNOWN_STATUS"  // a word without a known meaning
+	reasonLostDenial     = "LOST_DENIAL"     // an opt-out with an invalid id
+	reasonHeldDenial     = "HELD_DENIAL"     // the event could override a stored opt-out
+	reasonLeftOut        = "LEFT_OUT"        // the user chose to skip such rows
+	reasonNothing        = "NOTHING_TO_RECORD"
 )
-
-func rowError(reason, format string, args ...any) error {
-	return optionError("", reason, format, args...)
-}
-
-// unreadableRow returns the error for a row that can't be split, decoded or parsed.
-func unreadableRow(cause error) error { return rowError(reasonUnreadableRow, "%w", cause) }
-
-// optionError returns an error that the caller can fix by setting an option.
-func optionError(missing Option, reason, format string, args ...any) error {
-	err := fmt.Errorf(format, args...)
-	return &RowError{
-		reason:  reason,
-		missing: missing,
-		message: err.Error(),
-		cause:   errors.Unwrap(err),
-	}
-}

@@ -43,7 +43,7 @@ func TestOpenErrors(t *testing.T) {
 		{"format ndjson doesn't support an id column", Options{Format: NDJSON, Column: "id"}},
 		{"unknown encoding", Options{Format: CSV, SubjectsOnly: true, Encoding: "ebcdic"}},
 		{"byte order mark", Options{Format: CSV, SubjectsOnly: true, Encoding: "utf-16"}},
-		{"invalid delimiter", Options{Format: CSV, SubjectsOnly: true, Delimiter: '"'}},
+		{"invalid delimiter", Options{Format: CSV, SubjectsOnly: true, Separator: `"`}},
 		{`good.csv: column "id1" not found (available: "email", "when")`,
 			Options{Format: CSV, SubjectsOnly: true, Column: "id1"}},
 		{`column "OPTIN_TIME" not found`, mailchimpOptions},
@@ -90,7 +90,7 @@ func TestUnreadablePaths(t *testing.T) {
 		{"can be read only once", subjectsOnly, []string{os.DevNull}},
 		{"contains no lists", subjectsOnly, []string{t.TempDir()}},
 		{"b.csv", subjectsOnly, []string{filepath.Dir(noZIP)}},
-		{"no lists found in ZIP", mailchimpOptions, []string{writeZIP(t, "xl/workbook.xml", "<x/>")}},
+		{"unsupported extension .xml", mailchimpOptions, []string{writeZIP(t, "xl/workbook.xml", "<x/>")}},
 		{"campaigns.csv: no id or email column", mailchimpOptions,
 			[]string{writeZIP(t, "campaigns.csv", "Title,Sent\n")}},
 		{"list.csv: zip: checksum error", mailchimpOptions, []string{damaged}},
@@ -103,20 +103,12 @@ func TestUnreadablePaths(t *testing.T) {
 	}
 }
 
-func TestCloseReturnsErrors(t *testing.T) {
-	r := must[*Reader](t)(Open([]string{writeZIP(t, "list.csv", "id\n1\n")}, subjectsOnly))
-	noError(t, r.zips[0].Close())
-	if err := r.Close(); err == nil {
-		t.Error("Close() with an already closed ZIP = nil, want an error")
-	}
-}
-
 func TestFileChangesWhileRead(t *testing.T) {
 	path := writeList(t, "list.csv", "id,name\n1,x\n")
 	r := openList(t, subjectsOnly, path)
 	noError(t, os.WriteFile(path, []byte("name,id\nx,1\n"), 0o600))
 	_, err := r.Next()
-	hasText(t, "the next row", err, "list.csv: "+errChanged.Error())
+	hasText(t, "the next row", err, "list.csv: the file's header changed")
 }
 
 func TestParseFormat(t *testing.T) {

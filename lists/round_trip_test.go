@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"pgregory.net/rapid"
-
+	"github.com/consentd/consentd/internal/table"
 	"github.com/consentd/consentd/internal/test/testrapid"
+	"pgregory.net/rapid"
 )
 
 // delimited returns rows as text, with quotes around each cell.
@@ -83,9 +83,12 @@ func TestFileFormatsRoundTrip(t *testing.T) {
 		format := rapid.SampledFrom(formats).Draw(rt, "format")
 		r := openList(t, subjectsOnly, writeList(t, "list.csv", saveAs(t, format, rows)))
 		var back strings.Builder
-		w := must[*Writer](t)(NewWriter(&back, r))
-		w.escape = strings.Clone // escaping would change the cells that begin with = or @
-		writeRows(t, w, r)
+		w := table.NewCellWriter(&back, r.files[0].Delimiter, "\n")
+		noError(t, w.WriteCells(r.Header()))
+		for _, row := range readAll(t, r) {
+			noError(t, w.WriteCells(row.Fields))
+		}
+		noError(t, w.Flush())
 		for _, text := range []string{saveAs(t, format, rows), back.String()} {
 			r := openList(t, subjectsOnly, writeList(t, "list.csv", text))
 			equal(rt, format, append([][]string{r.Header()}, cellsOf(t, r)...), rows)

@@ -2,9 +2,13 @@ package lists
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/consentd/consentd/internal/lib/textfile"
+	"github.com/consentd/consentd/internal/table/colname"
+	"github.com/consentd/consentd/internal/table/idcell"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -54,7 +58,7 @@ func parseStatuses(meanings map[string]string) (map[string]status, error) {
 // statusKey normalizes a status to its letters and digits. A value that contains a symbol, or has
 // no letters or digits, is only trimmed.
 func statusKey(word string) string {
-	if key := foldName(word); key != "" && !strings.ContainsFunc(word, isSymbol) {
+	if key := colname.Fold(word); key != "" && !strings.ContainsFunc(word, colname.IsSymbol) {
 		return key
 	}
 	return strings.TrimSpace(word)
@@ -182,7 +186,7 @@ func statusOfTitle(title string) status {
 func statusOfGroup(title string) status {
 	found := statusOfTitle(title)
 	p := words().parse(title)
-	isNumbered := len(strings.Fields(title)) == 1 && isDigit(title[len(title)-1]) || // "Sheet1"
+	isNumbered := len(strings.Fields(title)) == 1 && idcell.IsDigit(title[len(title)-1]) || // "Sheet1"
 		isCode(title) // "1b"
 	if found == statusMissing && p.unknown > 0 && !isNumbered {
 		return statusUnknown
@@ -201,25 +205,6 @@ var denialKinds = map[status]consentv1.EventKind{
 	statusUnsubscribed: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
 	statusBounced:      consentv1.EventKind_EVENT_KIND_UNDELIVERABLE,
 	statusComplained:   consentv1.EventKind_EVENT_KIND_OBJECTED,
-}
-
-// isNull reports whether a cell is empty, or holds a common placeholder for a missing value.
-func isNull(cell string) bool {
-	return isDash(cell) ||
-		isPlaceholder(cell, "", "null", "nil", `\n`, "[]", "{}", "undefined", "nan", "#n/a")
-}
-
-// isDash reports whether a cell is a dash or an equivalent such as "n/a". If the column also has
-// empty cells, a dash may mean "no" rather than a missing value.
-func isDash(cell string) bool {
-	return isPlaceholder(cell, "-", "--", "–", "—", "n/a", "k.a.", "entfällt")
-}
-
-// isPlaceholder reports whether a cell equals one of the lowercase placeholders, in any case.
-func isPlaceholder(cell string, placeholders ...string) bool {
-	const longest = 12 // bytes; the limit saves lowercasing each timestamp and address
-	cell = strings.TrimSpace(cell)
-	return len(cell) <= longest && slices.Contains(placeholders, strings.ToLower(cell))
 }
 
 // isZeroTime reports whether a cell holds a placeholder timestamp that means unset.
@@ -242,16 +227,35 @@ var zeroDays = []string{
 // looksLikeTime reports whether a cell consists of digits and the separators of times.
 func looksLikeTime(cell string) bool {
 	const fewest = 6
-	return len(cell) >= fewest && isDigit(cell[0]) && strings.Trim(cell, "0123456789-/.: TZ+") == ""
+	return len(cell) >= fewest && idcell.IsDigit(cell[0]) && strings.Trim(cell, "0123456789-/.: TZ+") == ""
 }
 
-// withoutAddresses strips email addresses and links from text.
-func withoutAddresses(text string) string {
-	if !strings.ContainsAny(text, "@/") {
-		return text
+// addressPattern matches an email address with an optional prefix such as "mailto:". It includes
+// the display name if the address is in angle brackets.
+var addressPattern = regexp.MustCompile(`(?i)(?:(?:"[^"]*"\s*|[^<>,;|]*)<\s*)?` +
+	`(?:(?:mailto|smtp|e?-?mail):\s*)?` +
+	`[\pL\pN_+][^\s,;<>()\[\]"“”„«»|\\:]*@[\pL\pN\pM._-]*[\pL\pN\pM](?:\?\S*)?`)
+
+// remarkBeside returns the text that remains in a cell without its addresses and phone numbers, or
+// "" if that text is only punctuation or a label. A symbol such as # or ~~ counts as a remark.
+func remarkBeside(cell string) string {
+	cell = strings.TrimSpace(strings.Map(textfile.CleanRune, cell))
+	rest := strings.Join(strings.Fields(addressPattern.ReplaceAllString(cell, " ")), " ")
+	for _, phone := range idcell.PhonesInText(rest) {
+		rest = strings.TrimSpace(strings.Replace(rest, phone, "", 1))
 	}
-	return strings.Join(slices.DeleteFunc(strings.Fields(text), func(word string) bool {
-		return strings.Contains(word, "@") || strings.Contains(word, "://") ||
-			strings.HasPrefix(word, "www.")
-	}), " ")
+	text := strings.Trim(rest, " \t\r\n.,;:/&|<>()[]\"“”„«»'‘’‚`´=\\")
+	p := words().parse(text)
+	const plain = otherWord | emailWord | mailWord | phoneWord
+	if text == "" && !strings.HasPrefix(rest, "(") || p.hasNothingBut(plain) {
+		return ""
+	}
+	return rest
+}
+
+// hasNothingBut reports whether every word is known and has one of the given meanings. Filler words
+// aren't ignored, because a word such as "old" may matter.
+func (p *phrase) hasNothingBut(means meaning) bool {
+	return p.unknown == 0 && len(p.words) > 0 &&
+		!slices.ContainsFunc(p.words, func(word meaning) bool { return word&means == 0 })
 }

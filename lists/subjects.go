@@ -8,247 +8,69 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"strings"
-	"unicode"
 
 	"github.com/consentd/consentd/internal/api/checkcore"
-	"github.com/consentd/consentd/lists/internal/dialplan"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/table"
+	"github.com/consentd/consentd/internal/table/colname"
+	"github.com/consentd/consentd/internal/table/rowerr"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
-var errSeveralSubjects = rowError(reasonSeveralSubjects,
-	"the row has several ids, but a consent belongs to one person: use one row per person")
+// newSubjectReader returns a reader for a list's id column.
+func (f *file) newSubjectReader(o *Options, c column) table.IDColumn {
+	r := f.NewIDColumn(c)
+	r.IsAlone = f.ownColumns() == 1
+	r.ForEmail, r.ForPhones = o.channel() == "email", isPhoneChannel(o.channel())
 
-var errNoAddress = rowError(reasonUnusableSubject, "the row holds no e-mail address")
-
-// subjectReader parses the ids in a column.
-type subjectReader struct {
-	column
-	channel string
-	country string
-	// columnGiven is set if the caller specified the id column, in which case opaque ids are kept
-	// as is.
-	columnGiven bool
-	// isPhone is set if the column's name identifies phone numbers.
-	isPhone bool
-	// isLiteral is Options.LiteralAliases, in an alias column.
-	isLiteral bool
-	// plan is the dial plan of the country, in an alias column. It may be nil.
-	plan *dialplan.Plan
-
-	name      string // the column name; "" if the file has no header
-	isAlone   bool   // the file has no other column, so a separator may have been missed
-	isContact bool   // the name indicates email addresses or phone numbers
-	hasHashes bool   // a hash was seen in an email or phone column
-
-	hasSplitNumber bool // an alias such as 12,345 was also read as a list
-
-	aliases []subjectReader // readers for the alias columns
-}
-
-// newSubjectReader returns a reader for a column with ids.
-func (f *file) newSubjectReader(o *Options, c column) subjectReader {
-	r := subjectReader{column: c, country: o.Country, columnGiven: o.Column != ""}
-	if !o.SubjectsOnly {
-		r.channel = o.channel()
-	}
-	r.isAlone = f.ownColumns() == 1
-	if f.noHeader {
-		return r
-	}
-
-	name := words().parse(f.header[c])
-	r.name = strings.TrimSpace(f.header[c])
-	r.isPhone = name.has(phoneWords)
-	r.isContact = name.has(phoneWords|emailWord|mailWord) || roleOfName(r.name) == roleAddress
+	// The vocabulary also splits compounds, and knows the names of postal addresses.
+	name := words().parse(r.Name)
+	r.IsPhone = name.has(phoneWords)
+	r.IsContact = name.has(phoneWords|emailWord|mailWord) || roleOfName(r.Name) == roleAddress
 	return r
 }
 
-// read returns the ids in the row's id cell, which may hold several. The result has at least one
-// element, even on error. It may alias cells, so callers must not modify it. All commands parse
-// their id columns with this function.
-func (s *subjectReader) read(cells []string) ([]string, error) {
-	return s.readCell(s.wholeCell(cells))
-}
-
-// readCell is like read for the cell whole[0].
-func (s *subjectReader) readCell(whole []string) ([]string, error) {
-	cell := whole[0]
-	text := strings.TrimSpace(cell)
-	if isPlainAddress(text) {
-		return whole, checkSubject(cell)
-	}
-
-	if strings.Contains(cell, "@") {
-		if hasControlSeparator(text) {
-			return whole, damagedID(cell, problemJoined)
-		}
-		if slices.ContainsFunc(addressCandidates(cell), isGarbled) {
-			return whole, cmp.Or(checkSubject(cell), damagedID(cell, problemGarbled))
-		}
-
-		// In a column that the caller specified, keep an id such as "okta|anna@example.org" intact.
-		found := findAddresses(cell)
-		if len(found) > 0 && (!s.columnGiven || !isOpaqueID(cell, found)) {
-			found = append(found, joinSplitAddress(cell)...)
-			byLength := func(a, b string) int { return len(a) - len(b) }
-			return found, checkSubject(slices.MaxFunc(found, byLength))
-		}
-	}
-	return s.readWithoutAddress(whole)
-}
-
-// wholeCell returns the id cell as a one-element slice, without allocating.
-func (s *subjectReader) wholeCell(cells []string) []string {
-	return slices.Clip(cells[s.column : s.column+1])
-}
-
-// readWithoutAddress handles an id cell that holds phone numbers or an opaque id.
-func (s *subjectReader) readWithoutAddress(whole []string) ([]string, error) {
-	cell := whole[0]
-	if err := checkSubject(cell); err != nil {
-		return whole, err
-	}
-
-	text := strings.TrimSpace(cell)
-	isHashed := s.isContact && isHash(text)
-	s.hasHashes = s.hasHashes || isHashed
-
-	needsAddress := s.channel == "email" && !s.columnGiven
-	switch {
-	case needsAddress && isHashed:
-		return whole, errHashedAddress
-	case needsAddress:
-		return whole, errNoAddress
-	case isPhoneChannel(s.channel) && s.isPhone:
-		found, err := findPhones(cell, s.country)
-		if len(found) > 0 {
-			return found, err
-		}
-
-		// If the caller chose the column, also accept ids such as C-1001 among the phone numbers.
-		isID := len(strings.Fields(cell)) == 1 && strings.ContainsFunc(cell, unicode.IsDigit) &&
-			!hasPhoneDigits(text)
-		if !s.columnGiven || !isID {
-			return whole, err
-		}
-	}
-	return whole, s.checkID(cell)
-}
-
-// isOpaqueID reports whether the address in a cell is only part of a larger id, such as
-// "okta|anna@example.org". That is the case if the surrounding text is neither a name nor a label.
-func isOpaqueID(cell string, found []string) bool {
-	cell = strings.TrimSpace(strings.Map(cleanRune, cell))
-	before, after, isWhole := strings.Cut(cell, found[0])
-	mayHaveName := strings.ContainsFunc(cell, unicode.IsSpace) || strings.ContainsAny(cell, "<(")
-	if !isWhole || len(found) > 1 || mayHaveName {
-		return false
-	}
-
-	switch foldName(before) {
-	case "mailto":
-		return false
-	case "", "smtp", "mail", "email":
-		return foldName(after) != ""
-	}
-	return true
-}
-
-// joinSplitAddress reconstructs an address that may have been split by a stray space. For example,
-// "anna vogt@example.org" may mean annavogt@example.org.
-func joinSplitAddress(cell string) []string {
-	parts := strings.Fields(cell)
-	if len(parts) != 2 {
-		return nil
-	}
-
-	mayBeginAddress := !strings.Contains(parts[0], "@") && strings.ToLower(parts[0]) == parts[0]
-	if !mayBeginAddress || !isPlainAddress(parts[0]+parts[1]) {
-		return nil
-	}
-	return []string{parts[0] + parts[1]}
-}
-
-func isPhoneChannel(channel string) bool {
-	return slices.Contains([]string{"phone", "autocall", "sms", "messenger", "whatsapp", "fax",
-		"call", "calls"}, channel)
-}
-
-// isPlainAddress reports whether a text is a single e-mail address that consists only of letters,
-// digits and the characters ._%+-@.
-func isPlainAddress(text string) bool {
-	name, host, _ := strings.Cut(text, "@")
-	if name == "" || !isQualified(host) || !isAlphanumeric(name[0]) ||
-		!isAlphanumeric(host[len(host)-1]) {
-		return false
-	}
-	for i := range len(text) {
-		if !isAddressByte[text[i]] && i != len(name) {
-			return false
-		}
-	}
-	return true
-}
-
-// isAddressByte is a lookup table of the bytes allowed in a plain address, excluding @. It is
-// faster than range checks, which cause branch mispredictions on mixed letters and digits.
-var isAddressByte = alphanumericsAnd("._%+-")
-
-// alphanumericsAnd returns a lookup table for ASCII letters, digits and the given extra bytes.
-func alphanumericsAnd(further string) (table [256]bool) {
-	for c := range table {
-		table[c] = isAlphanumeric(byte(c)) || strings.IndexByte(further, byte(c)) >= 0
-	}
-	return table
-}
-
-func isAlphanumeric(c byte) bool {
-	return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9')
-}
+func isPhoneChannel(channel string) bool { return event.KindByName(channel).ReachesPhones() }
 
 // subjectLayout reads only the ids of a file.
-type subjectLayout struct{ subjects subjectReader }
+type subjectLayout struct{ subjects table.IDColumn }
 
 func newSubjectLayout(o *Options, f *file) (*subjectLayout, error) {
 	subject, err := findListedSubject(o, f)
 	if err != nil {
 		return nil, err
 	}
-	return &subjectLayout{subjects: f.newSubjectReader(o, subject)}, nil
+	l := &subjectLayout{subjects: f.NewIDColumn(subject)}
+	return l, f.SetIDs(&l.subjects)
 }
 
 // findListedSubject returns the id column. It reads the rows only if the names are ambiguous.
 func findListedSubject(o *Options, f *file) (column, error) {
 	holdsAddresses := func(name string) bool { return roleOfName(name) == roleAddress }
-	if first := slices.IndexFunc(f.header, holdsAddresses); o.Column == "" && first >= 0 &&
-		!slices.ContainsFunc(f.header[first+1:], holdsAddresses) {
+	if first := slices.IndexFunc(f.Header, holdsAddresses); o.Column == "" && first >= 0 &&
+		!slices.ContainsFunc(f.Header[first+1:], holdsAddresses) {
 		return column(first), nil
 	}
-	if o.Column != "" || len(f.header) == 1 {
-		return findSubjectColumn(o, f.header)
+	if o.Column != "" || len(f.Header) == 1 {
+		return findSubjectColumn(o, f.Header)
 	}
+
 	s, err := f.inferSchema(o, nil)
 	if err != nil {
 		return noColumn, err
 	}
-	return s.findSubject(o, f.header)
+	return s.findSubject(o, f.Header)
 }
 
 func (l *subjectLayout) read(row *Row, cells []string) {
-	found, err := l.subjects.read(cells)
-	row.Subject, row.Err = found[0], err
-	if err == nil && len(found) > 1 {
-		row.Err = errSeveralSubjects
-	}
-	row.InvalidSubject = row.Err != nil
+	row.Subject, row.Err = l.subjects.ReadID(cells)
 }
 
 // findSubject returns the id column: Options.Column, the standard address column of the product
 // that exported the list, or the only candidate.
 func (s *inferredSchema) findSubject(o *Options, header []string) (column, error) {
 	if o.Column != "" {
-		return requireColumn(header, o.Column)
+		return table.RequireColumn(header, o.Column)
 	}
 
 	channel := o.channel()
@@ -276,8 +98,8 @@ func (s *inferredSchema) findSubject(o *Options, header []string) (column, error
 		if named := s.columnsWithRole(roleAddress); len(named) == 1 {
 			return column(named[0]), nil
 		}
-		return noColumn, optionError(OptionColumn, reasonNoSubject,
-			"no email column found among %s", quoteNames(header))
+		return noColumn, rowerr.Needs(OptionColumn, rowerr.NoSubject,
+			"no email column found among %s", rowerr.QuoteAll(header))
 	}
 
 	found, err = findSubjectColumn(o, header)
@@ -292,7 +114,7 @@ func (s *inferredSchema) findSubject(o *Options, header []string) (column, error
 // toolAddressColumn returns the standard address column of the product that exported the list, such
 // as Mailchimp, or noColumn.
 func (s *inferredSchema) toolAddressColumn(header []string) column {
-	own := indexesOf(header, s.tool.Address, foldName)
+	own := table.IndexesOf(header, s.tool.Address, colname.Fold)
 	if s.tool.Name == "Mailchimp" {
 		// Mailchimp users can rename the address column, so use the first column with that role.
 		// Custom address fields come after it.
@@ -355,12 +177,8 @@ func (s *inferredSchema) uniqueColumn(header []string, role columnRole) (column,
 	if len(names) <= 1 {
 		return found, nil
 	}
-	return noColumn, &RowError{
-		reason:  reasonSeveralSubjects,
-		missing: OptionColumn,
-		columns: names,
-		message: fmt.Sprintf("ambiguous id column: the candidates are %s", quoteNames(names)),
-	}
+	return noColumn, rowerr.NeedsColumn(names,
+		"ambiguous id column: the candidates are "+rowerr.QuoteAll(names))
 }
 
 // mayHoldSubjects reports whether uniqueColumn should consider column i.
@@ -534,7 +352,7 @@ func (r *Reader) eachRow(visit func(Row)) error {
 	if err := r.Reset(); err != nil {
 		return err
 	}
-	err := each(r.Next, func(row Row) bool {
+	err := table.Each(r.Next, func(row Row) bool {
 		visit(row)
 		return true
 	})

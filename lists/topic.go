@@ -8,6 +8,9 @@ import (
 
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/table/colname"
+	"github.com/consentd/consentd/internal/table/idcell"
+	"github.com/consentd/consentd/internal/table/rowerr"
 )
 
 // topic classifies a permission by whether it involves messages. That determines whether mailing
@@ -34,7 +37,7 @@ func (t topic) isMailing() bool { return t <= topicMessages }
 // topic classifies o.Permission by whether it is used to send messages.
 func (o *Options) topic() topic {
 	kind := o.kindOf(o.Permission)
-	if o.Permission == "" || o.Format == Mailchimp || sendsMessages(kind) {
+	if o.Permission == "" || o.Format == Mailchimp || kind.SendsMessages() {
 		return topicChannel
 	}
 
@@ -168,7 +171,7 @@ func (s *inferredSchema) relevanceByName(o *Options, c *columnProfile, name stri
 	// In "opted out by phone", the channel is only the way in which the opt-out arrived.
 	namesMeans := c.name.has(denialWords|endedWord) &&
 		viaPreposition.MatchString(strings.ReplaceAll(name, "_", " "))
-	namesPurpose := strings.Contains(foldName(name), foldName(purpose))
+	namesPurpose := strings.Contains(colname.Fold(name), colname.Fold(purpose))
 	isOnlyMessages := namesMessages(c.name) && !c.name.has(noteWord) && !namesMeans && !namesPurpose
 
 	// Words such as "subscribed" normally suggest a mailing list rather than this permission. Make
@@ -230,7 +233,7 @@ func (s *inferredSchema) noConsentError(o *Options, header []string) error {
 		if c := &s.profile.columns[i]; c.relevance == irrelevant && c.role.in(meaningfulRoles) {
 			return fmt.Errorf("%w (column %s looks like a mailing subscription, so it is ignored "+
 				"for %s unless you declare it as consent or "+
-				"denial)", errNoConsentColumns, quoteValue(name),
+				"denial)", errNoConsentColumns, rowerr.Quote(name),
 				o.Permission)
 		}
 	}
@@ -260,7 +263,7 @@ func sharesChannel(a, b phrase) bool {
 func (o *Options) namesOtherPurpose(name string) bool {
 	own, _ := event.SplitPermission(o.Permission)
 	return slices.ContainsFunc(o.permissions(), func(p policy.Permission) bool {
-		return p.Purpose != own && strings.Contains(foldName(name), foldName(p.Purpose))
+		return p.Purpose != own && strings.Contains(colname.Fold(name), colname.Fold(p.Purpose))
 	})
 }
 
@@ -276,7 +279,7 @@ func (o *Options) permissions() []policy.Permission {
 // only to a mailing list.
 func isMailingOptOut(text string) bool {
 	const mailing = channelWords | bouncedWord | complainedWord
-	p := words().parse(withoutAddresses(text))
+	p := words().parse(idcell.WithoutAddresses(text))
 	return p.has(mailing) || inactive.MatchString(text)
 }
 

@@ -8,6 +8,9 @@ import (
 
 	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/table"
+	"github.com/consentd/consentd/internal/table/colname"
+	"github.com/consentd/consentd/internal/table/rowerr"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -38,7 +41,7 @@ func (r *Reader) Unclear() *UnclearTableError {
 		isListed := slices.ContainsFunc(table.Open,
 			func(cell UnclearCell) bool { return cell.Column == q.Column })
 		if !isListed {
-			cell := UnclearCell{Column: q.Column, Value: quoteValue(q.Value)}
+			cell := UnclearCell{Column: q.Column, Value: rowerr.Quote(q.Value)}
 			table.Open = append(table.Open, cell)
 		}
 	}
@@ -58,25 +61,25 @@ func (r *Reader) findMixed() *UnclearTableError {
 // describeTable builds the table description that is shown if ambiguity blocks the import.
 func (s *inferredSchema) describeTable(f *file, c *consentColumns, subject column) {
 	o := c.options
-	if s.topic == topicChannel || o.SubjectsOnly {
+	if s.topic == topicChannel {
 		return
 	}
 
-	isText := f.sheet == nil && !f.noHeader && len(f.titles) == 0 && f.width() == len(f.header)
-	isStandard := slices.Contains([]string{",", "\t", ";", "|"}, f.delimiter)
-	if f.isObjects {
+	isText := f.Sheet == nil && !f.NoHeader && len(f.titles) == 0 && f.width() == len(f.Header)
+	isStandard := slices.Contains([]string{",", "\t", ";", "|"}, f.Delimiter)
+	if f.IsObjects {
 		isStandard = f.json == jsonLines
 	}
 	t := &UnclearTableError{
 		File:       f.list,
-		Header:     f.header,
-		ID:         f.header[subject],
+		Header:     f.Header,
+		ID:         f.Header[subject],
 		Hints:      map[string]ColumnHint{},
-		IsPortable: isText && isStandard && f.encoding == textfile.UTF8 && f.allRows() == 0,
+		IsPortable: isText && isStandard && f.Encoding == textfile.UTF8 && f.allRows() == 0,
 	}
 	c.table = t
 
-	for i, name := range f.header {
+	for i, name := range f.Header {
 		if column(i) != subject && !t.MixesPurposes {
 			s.describePurposes(o, t, name, &s.profile.columns[i])
 		}
@@ -114,14 +117,14 @@ func (s *inferredSchema) hintOf(o *Options, at column, name string) ColumnHint {
 		c.name.has(untilWord) && c.name.isOnly(untilWord|dateWord|activeWord),
 		role == roleMethod && c.hasInvalidMethod():
 		return HintLimit
-	case namesOptOut && !c.name.has(notWord) && strings.Contains(foldName(name), foldName(purpose)):
+	case namesOptOut && !c.name.has(notWord) && strings.Contains(colname.Fold(name), colname.Fold(purpose)):
 		return HintOwnOptOut
 	case namesOptOut:
 		return HintPossibleOptOut
 	case !c.isCategorical(), c.name.has(methodWord | sourceWord | proofWord | noticeWord):
 		return HintNone
 	case c.name.has(subscribedWord|allowWord) && !c.name.has(channelWords),
-		foldName(name) == "channel":
+		colname.Fold(name) == "channel":
 		return HintScopes
 	}
 	return HintCategories
@@ -176,12 +179,12 @@ func (s *inferredSchema) describePurposes(o *Options, t *UnclearTableError, name
 
 	// A value may match a purpose by coincidence, such as a department called "analytics" or a
 	// mailing list tag.
-	isTag := s.topic.isMailing() && foldName(name) != "purpose"
+	isTag := s.topic.isMailing() && colname.Fold(name) != "purpose"
 	isChance := own == 0 && (isTag || (roleOfName(name) == roleOther && 2*others <= c.filled))
 
 	// In a purpose column, treat unrecognized values as other purposes, which the policy may lack
 	// or spell differently. In mailing lists, such values are just tags.
-	holdsPurposes := own > 0 || (foldName(name) == "purpose" && len(c.words) > 1)
+	holdsPurposes := own > 0 || (colname.Fold(name) == "purpose" && len(c.words) > 1)
 	hasUnknownPurposes := holdsPurposes && own < c.filled && !s.topic.isMailing()
 
 	if hasUnknownPurposes || (own+others > 0 && !isChance) {
@@ -197,17 +200,17 @@ func (o *Options) permissionNamed(text string) (permission string, isPurpose boo
 		return text, true
 	}
 
-	folded := foldName(text)
+	folded := colname.Fold(text)
 	own, _ := event.SplitPermission(o.Permission)
-	if folded == foldName(o.Permission) || folded == foldName(own) {
+	if folded == colname.Fold(o.Permission) || folded == colname.Fold(own) {
 		return o.Permission, true
 	}
 
 	for _, p := range o.permissions() {
-		if folded == foldName(p.Name) {
+		if folded == colname.Fold(p.Name) {
 			return p.Name, true
 		}
-		isPurpose = isPurpose || folded == foldName(p.Purpose)
+		isPurpose = isPurpose || folded == colname.Fold(p.Purpose)
 	}
 	return "", isPurpose
 }
@@ -310,11 +313,11 @@ var portableTime = regexp.MustCompile(`^(?:\d{4}-\d\d-\d\d|\d{9,})`)
 func (s *inferredSchema) describeTimes(f *file, c *consentColumns) {
 	t := c.table
 	mapped := func(field string) string {
-		found, err := requireColumn(f.header, c.options.Columns[field])
+		found, err := table.RequireColumn(f.Header, c.options.Columns[field])
 		if c.options.Columns[field] == "" || err != nil {
 			return ""
 		}
-		return f.header[found]
+		return f.Header[found]
 	}
 
 	// If another column holds the yes/no value, granted_at is the time at which the person chose
@@ -335,13 +338,13 @@ func (s *inferredSchema) describeTimes(f *file, c *consentColumns) {
 	}
 	for _, role := range []columnRole{roleStatusTime, roleCreated} {
 		if at := slices.Index(s.roles, role); at >= 0 && t.UpdatedAt == "" {
-			t.UpdatedAt, t.IsCreationTime = f.header[at], role == roleCreated
+			t.UpdatedAt, t.IsCreationTime = f.Header[at], role == roleCreated
 		}
 	}
 
 	answerTime := cmp.Or(t.ChosenAt, t.UpdatedAt, t.GrantedAt)
 	t.LacksTime = true
-	for i, name := range f.header {
+	for i, name := range f.Header {
 		profile := &s.profile.columns[i]
 		isUsed := name == answerTime || name == t.GrantedAt || name == t.RevokedAt
 		if !isUsed || profile.dates == nil {

@@ -110,7 +110,9 @@ var meaningNames = map[string]meaning{
 
 // vocabulary lists the known words in column names, cells, and file and sheet names. Each line has
 // a meaning, a language and its words. A hyphen marks an optional word break, and * matches any
-// suffix. Accents are ignored. Don't extend it: unknown opt-out phrases are already flagged for
+// suffix. Accents are ignored. colname.Words has the words for email and phones.
+//
+// Don't extend it: unknown opt-out phrases are already flagged for
 // review, like any other text that doesn't look like a name.
 //
 //go:embed words.txt

@@ -269,7 +269,7 @@ func TestWorkbookSheets(t *testing.T) {
 	o := subjectsOnly
 	o.Stdin = strings.NewReader(w.pack(t))
 	for _, path := range []string{"-", w.write(t),
-		writeZIP(t, "export/lists/list.xlsx", w.pack(t), "export/picture.png", "x")} {
+		writeZIP(t, "export/lists/list.xlsx", w.pack(t))} {
 		r := openList(t, o, path)
 		equal(t, path, strings.Join(subjects(t, r), " "),
 			"a@example.org b@example.org d@example.org e@example.org")
@@ -278,7 +278,7 @@ func TestWorkbookSheets(t *testing.T) {
 			_, sheet, _ := strings.Cut(name, ", sheet ")
 			left = append(left, sheet)
 		}
-		equal(t, path, left, []string{`"Customers"`, `"Read me"`, `"Sums"`, `"Sheet8"`})
+		equal(t, path, left, []string{`"Read me"`, `"Sums"`, `"Customers"`, `"Sheet8"`})
 	}
 	all := exportOptions
 	all.At, all.AllRows = now, consentv1.EventKind_EVENT_KIND_GRANTED

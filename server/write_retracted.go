@@ -141,6 +141,12 @@ func (h *retractedHistory) originalOf(sent event.Event, arrival consent.Time) ev
 		return h.blocking[i]
 	}
 
+	for form := range sent.MidnightForms() {
+		if h.isRetracted[form.ID()] {
+			return form
+		}
+	}
+
 	// The store moves an opt-out from a slow clock to the time of a recent consent. It moves the
 	// replay too, as long as that consent is recent.
 	for i := range h.blocking {

@@ -61,7 +61,13 @@ func (w *eventWriter) correct(f *eventFold, s *pendingSubject) (c correction) {
 
 	ev := f.event()
 	corrector := eventCorrector{txn: w.txn, tenant: &w.tenant, key: f.key, subject: s, event: ev}
+	var retractedAt consent.Time
+	if w.isFile() {
+		retractedAt = corrector.retractedMidnight()
+	}
 	switch {
+	case retractedAt != 0:
+		c.at = retractedAt
 	case ev.IsOptOut():
 		c.at = corrector.firstArrivalOfOptOut()
 	case ev.IsDenial(), ev.Undated, w.tenant.Policy == nil:
@@ -205,6 +211,27 @@ func retractionTargetsOf(history []event.Event) (targets retractionTargets) {
 	return targets
 }
 
+// isFile reports whether the write has the rows of a file.
+func (w *eventWriter) isFile() bool { return w.write.Import && !w.write.Request.IsLive }
+
+// retractedMidnight returns the time of a retracted event that came from the same row, or zero: see
+// event.Event.MidnightForms.
+func (c *eventCorrector) retractedMidnight() consent.Time {
+	var retracted retractionTargets
+	for form := range c.event.MidnightForms() {
+		if retracted == nil {
+			retractions := c.txn.historyOf(c.key, c.subject, event.Retracted)
+			if retracted = retractionTargetsOf(c.txn.plainEvents(retractions)); retracted == nil {
+				break
+			}
+		}
+		if retracted.has(&form) {
+			return form.OccurredAt
+		}
+	}
+	return 0
+}
+
 // renewIfRetracted moves a blocking event that equals a retracted one by a millisecond, and reports
 // whether it did. Anna's real opt-out may have been retracted along with the wrong ones, and
 // resending it must deny.
@@ -213,8 +240,7 @@ func retractionTargetsOf(history []event.Event) (targets retractionTargets) {
 // rows of a file, because importing a list again must not undo a repair.
 func (w *eventWriter) renewIfRetracted(f *eventFold, retracted retractionTargets) bool {
 	ev := f.event()
-	isFile := w.write.Import && !w.write.Request.IsLive
-	mayRenew := ev.IsSafeToRetry() && !ev.Undated && !isFile && w.correctsEvents()
+	mayRenew := ev.IsSafeToRetry() && !ev.Undated && !w.isFile() && w.correctsEvents()
 	if !mayRenew || !retracted.has(ev) {
 		return false
 	}

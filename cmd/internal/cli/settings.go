@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/internal/lib/suggest"
+	"github.com/consentd/consentd/internal/lib/yamldoc"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
@@ -118,7 +119,15 @@ func readSettings(path string, known []string) (map[string]yaml.Node, error) {
 
 	// Nodes keep the values as they are written: the tenant 0010 isn't the number 8.
 	var settings map[string]yaml.Node
-	if err := yaml.Unmarshal(text, &settings); err != nil {
+	root, fault := yamldoc.Read(text)
+	if fault != nil {
+		return nil, UsageErrorf("failed to read the settings in %s:%d: %s", path, fault.Line,
+			fault.Message)
+	}
+	if root == nil {
+		return nil, nil
+	}
+	if err := root.Decode(&settings); err != nil {
 		return nil, UsageErrorf("failed to read the settings in %s: %w", path, err)
 	}
 

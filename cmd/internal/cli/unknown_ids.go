@@ -81,6 +81,13 @@ func (c *Context) ReportUnknownIDs(
 	return known == 0
 }
 
+// KnowsAny reports whether a sampled id has a record. It is false if the lookup fails, which
+// ReportUnknownIDs warns of.
+func (c *Context) KnowsAny(ctx context.Context, server *client.Client, sample *IDSample) bool {
+	reply, _ := c.countRecords(ctx, server, sample)
+	return reply.GetWithRecord() > 0
+}
+
 // countRecords looks up a sample. The response is nil if there is nothing to compare.
 func (c *Context) countRecords(
 	ctx context.Context, server *client.Client, sample *IDSample,

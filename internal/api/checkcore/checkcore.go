@@ -2,6 +2,8 @@
 // an opt-out has the same effect in all of them.
 package checkcore
 
+import "fmt"
+
 // Limits of the API.
 const (
 	// MaxAliases is the maximum number of aliases in a check or a link event.
@@ -22,3 +24,7 @@ const (
 // list"), such as a ranking service's candidates. Small lists fill caches, and don't queue behind
 // bulk jobs. The limit is below the 5,000 ids that bulk jobs send per chunk.
 const MaxListIDs = 2_000
+
+// ErrTooManyAliases rejects the rows of an id whose aliases exceed MaxPersonAliases.
+var ErrTooManyAliases = fmt.Errorf("the id has over %d aliases, so it can't be checked: remove "+
+	"the rows of shared ids such as \"guest\"", MaxPersonAliases)

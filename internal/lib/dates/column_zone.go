@@ -28,11 +28,11 @@ func NewColumnZone(name string, given *time.Location) ColumnZone {
 // IsKnown reports whether the user gave a zone. A column's name isn't reliable enough alone.
 func (z ColumnZone) IsKnown() bool { return z.given != nil }
 
-// Bounds returns the earliest and the latest instant that a value may refer to.
-func (z ColumnZone) Bounds(t Time) (earliest, latest time.Time) {
+// Range returns the instants that a value may refer to.
+func (z ColumnZone) Range(t Time) Range {
 	at := t.Range(z.given)
 	if z.named == z.given {
-		return at.Earliest, at.Latest
+		return at
 	}
 
 	byName := t.Range(z.named)
@@ -40,9 +40,9 @@ func (z ColumnZone) Bounds(t Time) (earliest, latest time.Time) {
 		at.Earliest = byName.Earliest
 	}
 	if byName.Latest.After(at.Latest) {
-		at.Latest = byName.Latest
+		at.Latest, at.OptOut = byName.Latest, byName.OptOut
 	}
-	return at.Earliest, at.Latest
+	return at
 }
 
 var (

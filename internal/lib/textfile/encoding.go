@@ -13,10 +13,8 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"unicode/utf8"
 
 	"golang.org/x/text/encoding"
-	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/htmlindex"
 	"golang.org/x/text/encoding/ianaindex"
 	"golang.org/x/text/encoding/unicode"
@@ -89,13 +87,10 @@ func (e *EncodingError) Error() string {
 			"with --encoding utf-16le or utf-16be"
 	case e.Encoding == UTF8:
 		rest = ": " + save + ", or name its encoding, such as --encoding windows-1252"
-	case codePageOf(e.Encoding) != nil:
-		rest = ", or is valid UTF-8 too: " + save + ", or correct or omit --encoding. All lines " +
-			"need the same encoding"
 	default:
 		rest = ": " + save + ", or correct --encoding"
 	}
-	return fmt.Sprintf("line %d isn't %s%s. Nothing was recorded or written, not even the "+
+	return fmt.Sprintf("line %d isn't %s%s. Nothing in this file was used, not even the "+
 		"opt-outs, because their ids may be misread", e.Line, name, rest)
 }
 
@@ -107,9 +102,7 @@ const invalidByte = 0xff
 // it and continue.
 func DecodeStream(in io.Reader, name string) io.Reader {
 	fallback := transform.Transformer(transform.Nop)
-	if page := codePageOf(name); page != nil {
-		fallback = strictDecoder{&codePageDecoder{page: page}}
-	} else if named := lookup(name); named != unicode.UTF8 {
+	if named := lookup(name); named != unicode.UTF8 {
 		fallback = strictDecoder{named.NewDecoder()}
 	}
 	return transform.NewReader(bufio.NewReaderSize(in, SampleBytes), unicode.BOMOverride(fallback))
@@ -191,60 +184,6 @@ func (d strictDecoder) Transform(dst, src []byte, atEOF bool) (written, read int
 		}
 	}
 	return written, read, err
-}
-
-// codePageOf returns the named encoding if it has one byte per character, or else nil.
-func codePageOf(name string) *charmap.Charmap {
-	page, _ := lookup(name).(*charmap.Charmap)
-	return page
-}
-
-// codePageDecoder decodes a code page, and ends a line with invalidByte if it has letters outside
-// ASCII and is valid UTF-8. A code page accepts such a line too, but reads müller as mÃ¼ller.
-// Encodings with several bytes per character are exempt, because they often match UTF-8 by chance.
-type codePageDecoder struct {
-	transform.NopResetter
-	page *charmap.Charmap
-
-	hasUTF8, hasOther bool // which bytes outside ASCII the line has so far
-}
-
-// Transform implements transform.Transformer.
-func (d *codePageDecoder) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
-	const maxStepBytes = utf8.UTFMax * utf8.UTFMax
-
-	for len(dst)-written >= maxStepBytes {
-		rest := src[read:]
-		if len(rest) == 0 && !atEOF {
-			return written, read, nil
-		}
-		if !utf8.FullRune(rest) && !atEOF {
-			return written, read, transform.ErrShortSrc
-		}
-
-		r, size := utf8.DecodeRune(rest)
-		switch {
-		case size == 0, r == '\n', r == '\r':
-			if d.hasUTF8 && !d.hasOther {
-				dst[written] = invalidByte
-				written++
-			}
-			d.hasUTF8, d.hasOther = false, false
-		case size > 1:
-			d.hasUTF8 = true
-		case r == utf8.RuneError:
-			d.hasOther = true
-		}
-		if size == 0 {
-			return written, read, nil
-		}
-
-		for _, c := range rest[:size] {
-			written += utf8.EncodeRune(dst[written:], d.page.DecodeByte(c))
-		}
-		read += size
-	}
-	return written, read, transform.ErrShortDst
 }
 
 // Traits are the properties of a text that Validate finds beside its encoding.

@@ -9,9 +9,8 @@ import (
 	"testing/iotest"
 	"unicode/utf8"
 
-	"pgregory.net/rapid"
-
 	"github.com/consentd/consentd/internal/test/testrapid"
+	"pgregory.net/rapid"
 )
 
 func TestDecode(t *testing.T) {
@@ -49,14 +48,7 @@ func TestDecode(t *testing.T) {
 			name: "byte that the code page lacks", file: "id\nH\x8fl", encoding: "cp1252",
 			wantErr: "line 2 isn't cp1252",
 		},
-		{
-			name: "UTF-8 under a code page", file: "id\nmüller", encoding: "cp1252",
-			wantErr: "line 2 isn't cp1252, or is valid UTF-8 too",
-		},
-		{
-			name: "mixed lines", file: "id\rj\xf6rg\rmüller\rj\xf6rg\r", encoding: "cp1252",
-			wantErr: "line 3 isn't cp1252",
-		},
+		{name: "also valid UTF-8", file: "\xcd\xb3", encoding: "cp1251", want: "Ні"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			name, err := ParseEncoding(tt.encoding)
@@ -97,7 +89,6 @@ func TestCopyKeepsEncoding(t *testing.T) {
 		name := rapid.SampledFrom([]string{UTF16, "windows-1250", "gb18030"}).Draw(t, "encoding")
 		line := rapid.StringOf(rapid.RuneFrom([]rune("ab ,\nłüŠť€"))).Draw(t, "line")
 		text := "ü " + strings.Repeat(line, rapid.IntRange(1, 500).Draw(t, "lines"))
-		text = strings.ReplaceAll(text, "\n", "\nü ") // so that no line is valid UTF-8 too
 
 		var file bytes.Buffer
 		encoder := NewEncoder(&file, name)

@@ -39,12 +39,12 @@ type Lines struct {
 
 // NewLines returns the lines of the text that Decode yields. If crEndsLine is set, a lone CR is
 // treated as LF.
-func NewLines(in io.Reader, encoding string, crEndsLine bool) (*Lines, error) {
+func NewLines(in io.Reader, encoding string, crEndsLine bool) *Lines {
 	text := Decode(in, encoding)
 	if crEndsLine {
 		text = transform.NewReader(text, crReplacer{})
 	}
-	return &Lines{in: bufio.NewReaderSize(text, SampleBytes)}, nil
+	return &Lines{in: bufio.NewReaderSize(text, SampleBytes)}
 }
 
 // crReplacer replaces each lone CR with LF.

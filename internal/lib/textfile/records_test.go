@@ -11,9 +11,8 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"pgregory.net/rapid"
-
 	"github.com/consentd/consentd/internal/test/testrapid"
+	"pgregory.net/rapid"
 )
 
 // TestLineEnds compares line splitting with a regular expression, for every kind of line ending and
@@ -26,10 +25,7 @@ func TestLineEnds(t *testing.T) {
 		if last := len(want) - 1; want[last] == "" {
 			want = want[:last]
 		}
-		r, err := NewLines(iotest.OneByteReader(strings.NewReader(text)), UTF8, true)
-		if err != nil {
-			rt.Fatal(err)
-		}
+		r := NewLines(iotest.OneByteReader(strings.NewReader(text)), UTF8, true)
 		var got []string
 		l, err := r.Next()
 		for ; err == nil; l, err = r.Next() {
@@ -85,10 +81,7 @@ func TestRecordsAreIndependent(t *testing.T) {
 // error.
 func splitText(t *testing.T, text, delimiter string) []string {
 	t.Helper()
-	lines, err := NewLines(strings.NewReader(text), UTF8, false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	lines := NewLines(strings.NewReader(text), UTF8, false)
 	r := NewRecords(lines, delimiter)
 
 	// Read all records first, to detect a record that overwrites an earlier one.

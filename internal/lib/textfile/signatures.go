@@ -2,6 +2,7 @@ package textfile
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 )
 
@@ -40,6 +41,11 @@ var signatures = []struct {
 		errors.New("7-Zip files aren't supported: decompress the file first"))},
 	{"Rar!\x1a", Compressed.Wrap(
 		errors.New("RAR files aren't supported: decompress the file first"))},
+	{"\x28\xb5\x2f\xfd", compressedBy("zstd")}, {"\xfd7zXZ\x00", compressedBy("xz")},
+	{"BZh91AY&SY", compressedBy("bzip2")}, {"\x04\x22\x4d\x18", compressedBy("lz4")},
+	{"PAR1\x15", errors.New("Parquet files aren't supported: export the table as CSV or JSON Lines")},
+	{"BEGIN:VCARD", VCard.Wrap(
+		errors.New("vCard files aren't supported: export the address book as CSV"))},
 	{"{\\rtf", RTF.Wrap(
 		errors.New("RTF documents aren't supported: save the list as CSV"))},
 	{"<!doctype", errMarkup}, {"<html", errMarkup}, {"<table", errMarkup}, {"<?xml", errMarkup},
@@ -51,3 +57,8 @@ var errPicture = Image.Wrap(errors.New("images aren't supported: use a CSV or .x
 // errMarkup is returned for web pages and XML, which some tools export with the extension .xls.
 var errMarkup = OtherSpreadsheet.Wrap(errors.New(
 	"HTML and XML aren't supported: open the file in a spreadsheet, and save it as .xlsx or CSV"))
+
+func compressedBy(program string) error {
+	return Compressed.Wrap(fmt.Errorf("%s compression isn't supported: decompress the file with "+
+		"%[1]s -dc FILE > table.csv, or use gzip", program))
+}

@@ -7,10 +7,7 @@ import (
 
 func TestDocumentWithObjectForArray(t *testing.T) {
 	const document = `{"subject": "anna", "events": {"kind": "withdrawn"}}`
-	lines, err := NewLines(strings.NewReader(document), UTF8, false)
-	if err != nil {
-		t.Fatal(err)
-	}
+	lines := NewLines(strings.NewReader(document), UTF8, false)
 
 	_, value, _, err := NewDocuments(lines, "subject", "events").Next()
 	if want := `"events" must be an array`; err == nil || !strings.Contains(err.Error(), want) {

@@ -1,13 +1,14 @@
 package consenttable
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/rules/policy"
-	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/internal/table/idcell"
 )
 
 // isNull reports whether cell is a null marker from a database or dataframe export.
@@ -54,7 +55,9 @@ func doubtAbout(cell string, format cellReader, pol *policy.Policy) *problem {
 	if format.mayBeEscaped(cell) {
 		return &problem{what: "a backslash in the id may be an escape", remedy: exportUnescaped}
 	}
-	if text := lists.IDProblem(cell, pol); text != "" {
+	isForPhones := func(p policy.Permission) bool { return p.Kind.ReachesPhones() }
+	mayBePhone := idcell.HasPhoneDigits(cell) && slices.ContainsFunc(pol.Permissions, isForPhones)
+	if text := idcell.IDProblem(cell, mayBePhone); text != "" {
 		return &problem{remedy: "the id " + text}
 	}
 	return nil

@@ -6,11 +6,12 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/internal/lib/textfile"
+	"github.com/consentd/consentd/internal/table"
 )
 
 // csvReader reads delimited text with a header.
 type csvReader struct {
-	records   *textfile.Records
+	records   recordSource
 	delimiter string
 	header    []string
 	columns   []column
@@ -20,18 +21,14 @@ type csvReader struct {
 	previous string // the first line of the previous record
 }
 
-func newCSVReader(lines *textfile.Lines, place headerPlace, columns []column) (*csvReader, error) {
-	for range place.line - 1 {
-		if _, err := lines.Next(); err != nil {
-			return nil, err
-		}
-	}
-	r := &csvReader{
-		records:   textfile.NewRecords(lines, place.delimiter),
-		delimiter: place.delimiter,
-		columns:   columns,
-	}
+// recordSource is the records of a text or a sheet, from the header on.
+type recordSource interface {
+	table.RecordSource
+	FirstLine() string // see textfile.Records
+}
 
+func newCSVReader(records recordSource, delimiter string, columns []column) (*csvReader, error) {
+	r := &csvReader{records: records, delimiter: delimiter, columns: columns}
 	header, err := r.nextRecord()
 	switch {
 	case err != nil:

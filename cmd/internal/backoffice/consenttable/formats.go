@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/consentd/consentd/internal/lib/dates"
 	"github.com/consentd/consentd/internal/lib/textfile"
+	"github.com/consentd/consentd/internal/table"
 )
 
 // column is a column that the layout names.
@@ -35,12 +35,18 @@ type cellReader interface {
 
 // newCellReader detects a file's format and returns a reader for it, or io.EOF if it is empty.
 // titles is the number of lines with text that it skipped above the header.
-func newCellReader(lines *textfile.Lines, parser *rowParser) (_ cellReader, titles int, _ error) {
+func newCellReader(
+	f *table.File, content io.Reader, parser *rowParser,
+) (_ cellReader, titles int, _ error) {
+	if f.Sheet != nil {
+		return newSheetReader(f, content, parser)
+	}
+
+	lines := f.Lines(content)
 	start, err := lines.Start()
 	if err != nil {
 		return nil, 0, err
 	}
-
 	columns, text := parser.columns, bytes.TrimSpace(start)
 	objects := newJSONReader(lines, columns)
 	if bytes.HasPrefix(text, []byte("{")) {
@@ -48,7 +54,7 @@ func newCellReader(lines *textfile.Lines, parser *rowParser) (_ cellReader, titl
 	}
 
 	// An API returns [] on a day without rows. Like a bare header, it isn't a failed export.
-	if len(start) < textfile.SampleBytes && emptyArray.Match(text) {
+	if table.IsEmptyArray(start) {
 		for i := range columns {
 			columns[i].isSeen = true
 		}
@@ -67,7 +73,12 @@ func newCellReader(lines *textfile.Lines, parser *rowParser) (_ cellReader, titl
 		return objects, 0, nil // the reader reports the lines above the first object
 	}
 
-	rows, err := newCSVReader(lines, header, columns)
+	for range header.line - 1 {
+		if _, err := lines.Next(); err != nil {
+			return nil, 0, err
+		}
+	}
+	rows, err := newCSVReader(textfile.NewRecords(lines, header.delimiter), header.delimiter, columns)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -75,7 +86,51 @@ func newCellReader(lines *textfile.Lines, parser *rowParser) (_ cellReader, titl
 	return rows, titles, err
 }
 
-var emptyArray = regexp.MustCompile(`^\[\s*\]$`)
+// newSheetReader is like newCellReader for a workbook's sheet. Its header is the first row with the
+// id column.
+func newSheetReader(f *table.File, content io.Reader, parser *rowParser) (cellReader, int, error) {
+	err := f.Inspect(&table.Options{Column: parser.columns[idColumn].name})
+	switch {
+	case errors.Is(err, table.ErrEmpty):
+		return nil, 0, io.EOF
+	case f.Sheet.Hidden:
+		return nil, 0, f.HiddenError()
+	case err != nil:
+		return nil, 0, err
+	}
+
+	records, err := f.Records(content)
+	if err != nil {
+		return nil, 0, err
+	}
+	rows, err := newCSVReader(sheetRecords{records, len(f.Header)}, ",", parser.columns)
+	if err != nil {
+		return nil, 0, err
+	}
+
+	above := f.Titles()
+	for i := range above {
+		above[i].Cells = table.PadCells(above[i].Cells, len(f.Header))
+	}
+	titles, err := countTitles(above, rows, parser)
+	return rows, titles, err
+}
+
+// sheetRecords adds the empty cells that a sheet omits at the end of a row.
+type sheetRecords struct {
+	table.RecordSource
+	width int
+}
+
+func (s sheetRecords) Next() (textfile.Record, error) {
+	record, err := s.RecordSource.Next()
+	if record.Err == nil {
+		record.Cells = table.PadCells(record.Cells, s.width)
+	}
+	return record, err
+}
+
+func (sheetRecords) FirstLine() string { return "" }
 
 // noRows reads a table without rows.
 type noRows struct{}

@@ -1,6 +1,7 @@
 package consenttable
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,9 +9,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/table"
 	"github.com/consentd/consentd/lists"
 )
 
@@ -20,7 +21,7 @@ type Input struct {
 	Stdin io.Reader
 	// Encoding is the result of textfile.ParseEncoding, for files without a byte order mark.
 	Encoding string
-	// Progress is called periodically with the rows and bytes read. The total is 0 for a pipe.
+	// Progress is called periodically with the rows and bytes read.
 	Progress func(rows int, done, total int64)
 	// ForComparison is set if the table won't be imported. Consents then need no proof, and
 	// Table.EachLatest includes the people without an answer.
@@ -33,16 +34,19 @@ const progressRows = 4096
 // Read reads and validates a whole table. The error lists the invalid rows. The layout must have
 // passed Validate and CheckPermissions.
 func Read(ctx context.Context, in Input, layout *Layout, pol *policy.Policy) (*Table, error) {
-	size, err := sizeOf(in.Paths)
+	// The files are found first, so that a typo in the last path is reported immediately.
+	input := table.Input{Stdin: in.Stdin, ReadsPipes: true}
+	defer input.Close() //nolint:errcheck // read-only
+	files, names, err := findFiles(ctx, &input, in.Paths)
 	if err != nil {
 		return nil, err
 	}
 
 	r := &reader{
 		in:       in,
-		size:     size,
+		files:    files,
 		parser:   newRowParser(layout, pol),
-		table:    &Table{paths: in.Paths, layout: layout, policy: pol},
+		table:    &Table{paths: names, layout: layout, policy: pol},
 		counts:   make([]Counts, len(pol.Permissions)),
 		sampled:  make([]sampleKinds, len(pol.Permissions)),
 		invalid:  problems{perRemedy: 1},
@@ -58,9 +62,32 @@ func Read(ctx context.Context, in Input, layout *Layout, pol *policy.Policy) (*T
 	return r.table, nil
 }
 
+// findFiles returns the files at the paths, without metadata, and their names in messages.
+func findFiles(
+	ctx context.Context, input *table.Input, paths []string,
+) (files []*table.File, names []string, _ error) {
+	for _, path := range paths {
+		found, err := input.Path(ctx, path)
+		if err != nil {
+			return nil, nil, err
+		}
+		for _, f := range found {
+			name := f.FullName()
+			if f.Archive == "" && f.Sheet == nil {
+				name = cmp.Or(f.Path, name)
+			}
+			if !f.IsInGroup || !f.IsMetadata() || f.Sheet != nil {
+				files, names = append(files, f), append(names, name)
+			}
+		}
+	}
+	return files, names, nil
+}
+
 // reader builds a Table.
 type reader struct {
 	in         Input
+	files      []*table.File
 	done, size int64 // bytes
 	parser     *rowParser
 	// keepsUnanswered is false for a table of only opt-outs, which says nothing about consents.
@@ -78,9 +105,12 @@ type reader struct {
 
 func (r *reader) readAll(ctx context.Context) error {
 	t := r.table
-	for file, path := range r.in.Paths {
+	for _, f := range r.files {
+		r.size += f.Size()
+	}
+	for file, name := range t.paths {
 		if err := r.readFile(ctx, file); err != nil {
-			return fmt.Errorf("%s: %w", nameOf(path), err)
+			return fmt.Errorf("%s: %w", name, err)
 		}
 	}
 
@@ -153,29 +183,35 @@ func (r *reader) warnAboutUntimedOptOuts() {
 
 // readFile adds a file's rows. Invalid rows are collected in r.invalid, not returned as errors.
 func (r *reader) readFile(ctx context.Context, file int) error {
-	content := open(ctx, r.in.Paths[file], r.in.Stdin)
-	defer content.Close() //nolint:errcheck // read-only
-
-	lines, err := decode(textfile.CountBytes(content, &r.done), r.in.Encoding)
-	if err != nil {
+	f, name := r.files[file], r.table.paths[file]
+	if _, err := f.Validate(&table.Options{Encoding: r.in.Encoding}); err != nil {
 		return err
 	}
-	rows, titles, err := newCellReader(lines, r.parser)
+
+	err := f.ReadCounted(&r.done, func(content io.Reader) error {
+		rows, titles, err := newCellReader(f, content, r.parser)
+		if err != nil {
+			return err
+		}
+		if titles > 0 {
+			r.warnf("%s: skipped %s above the header", name, wording.CountOf(titles, "line"))
+		}
+		return r.readRows(ctx, rows, file)
+	})
 	if errors.Is(err, io.EOF) {
-		r.emptyFiles = append(r.emptyFiles, nameOf(r.in.Paths[file]))
+		r.emptyFiles = append(r.emptyFiles, name)
 		return nil
 	}
-	if err != nil {
-		return err
-	}
-	if titles > 0 {
-		r.warnf("%s: skipped %s above the header", nameOf(r.in.Paths[file]),
-			wording.CountOf(titles, "line"))
-	}
+	return err
+}
+
+// readRows adds the rows of a file.
+func (r *reader) readRows(ctx context.Context, rows cellReader, file int) error {
+	r.parser.times.column = nil
 
 	var parsed row
 	cells := make([]string, len(r.parser.columns))
-	for r.invalid.rows < maxInvalidRows {
+	for r.invalid.rows < maxInvalidRows && ctx.Err() == nil {
 		line, err := rows.next(cells)
 		found, isMalformed := errors.AsType[*problem](err)
 		if err != nil && !isMalformed {
@@ -183,10 +219,15 @@ func (r *reader) readFile(ctx context.Context, file int) error {
 		}
 
 		if !isMalformed {
+			if r.parser.needsTimeColumn(cells) {
+				if err := r.parser.observeTimes(r.files[file]); err != nil {
+					return err
+				}
+			}
 			found = r.parser.parse(&parsed, cells)
 		}
 		if found != nil {
-			found.file, found.line = nameOf(r.in.Paths[file]), line
+			found.file, found.line = r.table.paths[file], line
 			r.invalid.add(found)
 			continue
 		}
@@ -194,7 +235,7 @@ func (r *reader) readFile(ctx context.Context, file int) error {
 		if !parsed.isSkipped && !r.table.layout.LiteralIDs {
 			if doubt := doubtAbout(cellAt(cells, idColumn), rows, r.table.policy); doubt != nil {
 				withholdMisdirectedConsents(&parsed, cellAt(cells, idColumn), doubt)
-				doubt.file, doubt.line = nameOf(r.in.Paths[file]), line
+				doubt.file, doubt.line = r.table.paths[file], line
 				r.doubtful.add(r.parser.withColumn(idColumn, doubt))
 			}
 		}
@@ -202,7 +243,7 @@ func (r *reader) readFile(ctx context.Context, file int) error {
 			return err
 		}
 	}
-	return nil
+	return ctx.Err()
 }
 
 func (r *reader) warnf(format string, args ...any) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/lib/dates"
+	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
 )
@@ -135,7 +136,7 @@ func (p *rowParser) timeCell(cells []string, index int) (string, dates.ColumnZon
 	if index == noColumn {
 		return "", dates.ColumnZone{}
 	}
-	return cellAt(cells, index), p.columns[index].zone
+	return textfile.Clean(cellAt(cells, index)), p.columns[index].zone
 }
 
 // withColumn annotates a problem with its column's name.
@@ -298,7 +299,7 @@ func (p *rowParser) parseRevocations(r *row, cells []string, ofRow []int) *probl
 
 // parseEnd reads the end of a consent. The server requires it to be after the consent's time.
 func (p *rowParser) parseEnd(granted *choice, cells []string) *problem {
-	end, found := parseAnyTime(p.timeCell(cells, p.expiresAt))
+	end, found := p.times.parseAny(p.timeCell(cells, p.expiresAt))
 	if found != nil {
 		return p.withColumn(p.expiresAt, found)
 	}

@@ -103,7 +103,7 @@ type Place struct {
 	ID   string
 }
 
-func (t *Table) placeOf(c *choice) Place { return Place{nameOf(t.paths[c.file]), c.line, c.id} }
+func (t *Table) placeOf(c *choice) Place { return Place{t.paths[c.file], c.line, c.id} }
 
 // Locate maps row numbers to their locations. It omits numbers that came from a different table or
 // layout.

@@ -18,6 +18,7 @@ import (
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
+	"github.com/consentd/consentd/internal/test/testbook"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrace"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -167,6 +168,15 @@ func TestExports(t *testing.T) {
 		"gzip":       {gzipped(postgres)},
 		"concatenated": {gzipped("id,ads,at\n7,t,1709283600250\n") +
 			gzipped("id,ads,at\n8,f,1709283600250\n")},
+		"a narrow space": {"id,ads,at\n7,t,\"Mar 1, 2024, 10:00:00.25\u202fAM\"\n" +
+			"8,f,\"Mar 1, 2024, 10:00:00.25\u202fAM\"\n"},
+		"an order that a later row shows": {"id,ads,at\n7,t,3/1/2024 10:00:00.25\n" +
+			"8,f,3/1/2024 10:00:00.25\n9,,3/21/2024 10:00\n"},
+		"a workbook": {testbook.Pack("/", testbook.Sheet{Name: "Empty"}, testbook.Sheet{
+			Name: "Users", Rows: [][]string{
+				{"Consents"}, {"id", "ads", "at", "note"}, {"7", "t", "2024-03-01 10:00:00.25"},
+				{testbook.Number("8"), "f", "2024-03-01 10:00:00.25"}, {"9"},
+			}})},
 		"several files": {"", "at,id,ads\n1709283600250,7,y\n", `{"id":8,"ads":"no","at":1709283600250}`},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -303,7 +313,7 @@ func TestInvalidTables(t *testing.T) {
 		"short row":      {nil, wide + valid + "2,f", "line 3: the header has 3 columns, but the row has 2"},
 		"open quote":     {nil, wide + "\"1,t,1709283600\n", "line 2: unclosed quote"},
 		"truncated gzip": {nil, zipped[:len(zipped)-4], "gzip data is truncated"},
-		"workbook":       {nil, "PK\x03\x04", "Excel"},
+		"workbook":       {nil, "PK\x03\x04", "not a valid zip file"},
 
 		"TSV with quotes around rows": {
 			nil, "id\tads\tat\tnote\n1\tt\t1709283600\t\"a\n1\tf\t1709283601\tb\"\n",
@@ -377,10 +387,10 @@ func TestInvalidTables(t *testing.T) {
 		"no zone":          {nil, wide + "1,t,2024-03-01 09:00:00\n", "such as --timezone UTC"},
 		"no time":          {nil, wide + "1,f,\n", `column "at": missing time`},
 		"day or month":     {nil, wide + "1,t,01/03/2024 09:00Z\n", "day, month and year"},
-		"day or year":      {nil, wide + "1,t,01.03.24 09:00Z\n", "day, month and year"},
+		"day or year":      {nil, wide + "1,t,01-03-24 09:00Z\n", "day, month and year"},
 		"month first":      {nil, wide + "1,t,03.21.2024 09:00Z\n", "invalid time"},
 		"no time in a log": {nil, wide + "1,f,\n", "missing time: export a time"},
-		"spreadsheet day":  {nil, wide + "1,t,45352\n", "invalid time"},
+		"spreadsheet day":  {nil, wide + "1,t,45352\n1,t,2024-03-01Z\n", "invalid time"},
 		"no such day":      {nil, wide + "1,t,2024-02-30 09:00:00Z\n", "invalid time"},
 		"no such hour":     {nil, wide + "1,t,2024-03-01 25:00:00Z\n", "invalid time"},
 		"named zone":       {nil, wide + "1,t,2024-03-01 09:00:00 CST\n", "invalid time"},
@@ -657,5 +667,19 @@ func TestZoneInColumnName(t *testing.T) {
 		if diff := cmp.Diff(want, describe(events)); diff != "" {
 			t.Errorf("Read() in UTC%+d = %v, mismatch (-want +got):\n%s", hours, err, diff)
 		}
+	}
+}
+
+func TestOptOutAtMidnight(t *testing.T) {
+	const text = "id,ads,at\n7,t,2024-03-01 00:00:00Z\n8,f,2024-03-01 00:00:00Z\n"
+	folder := filepath.Dir(writeFiles(t, text)[0])
+	events, err := readEvents(t, wideLayout(), []string{folder})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	want := []string{"8 withdrawn ads 2024-03-01 23:59:59.999", "7 granted ads 2024-03-01 00:00:00"}
+	if diff := cmp.Diff(want, describe(events)); diff != "" {
+		t.Errorf("readEvents() mismatch (-want +got):\n%s", diff)
 	}
 }

@@ -3,12 +3,15 @@ package consenttable
 import (
 	"errors"
 	"fmt"
+	"io"
+	"iter"
 	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/consentd/consentd/internal/lib/dates"
+	"github.com/consentd/consentd/internal/table"
 )
 
 // Interval is the range of instants that a timestamp may denote, such as a whole day for a date.
@@ -18,9 +21,13 @@ type Interval struct{ Earliest, Latest time.Time }
 
 func (i Interval) isZero() bool { return i.Earliest.IsZero() }
 
-// timeParser parses the times whose order of day and month is certain.
+// timeParser parses the times of a file.
 type timeParser struct {
 	now time.Time // cached clock reading, refreshed when a row is newer
+
+	// column has seen all times of the file, and so knows the order of day and month. It is nil
+	// until a time needs it.
+	column *dates.Column
 }
 
 var (
@@ -28,12 +35,62 @@ var (
 	dottedDate = regexp.MustCompile(`^(\d\d?)\. ?(\d\d?)\. ?(\d{4})(?:,?( .*))?$`)
 	// unorderedDate matches the start of 03/04/2025 and of 21.03.25.
 	unorderedDate = regexp.MustCompile(`^\d\d?(?:[/-]\d\d?[/-]\d|\.\d\d?\.\d\d\b)`)
+	// serialDate matches a spreadsheet's number for a day.
+	serialDate = regexp.MustCompile(`^\d{5}(?:[.,]\d+)?$`)
+
 	// offsetAndCST matches 2024-03-14 10:00:00 -0600 CST.
 	offsetAndCST = regexp.MustCompile(`(?i)^(.*:.*[+-]\d\d(?::?\d\d)?) \(?CST\)?$`)
 )
 
+// dependsOnColumn reports whether the other times of a file decide how to read a cell.
+func dependsOnColumn(cell string) bool {
+	isISO := len(cell) > 4 && cell[4] == '-' && cell[2] != '-' && cell[1] != '-'
+	return !isISO && (unorderedDate.MatchString(cell) || serialDate.MatchString(cell))
+}
+
+// timeCells yields the cells of a row's time columns.
+func (p *rowParser) timeCells(cells []string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for _, columns := range [][]int{{p.time, p.grantedAt, p.expiresAt}, p.revokedAt} {
+			for _, index := range columns {
+				if cell, _ := p.timeCell(cells, index); !isNull(cell) && !yield(cell) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// needsTimeColumn reports whether observeTimes must precede the parsing of a row.
+func (p *rowParser) needsTimeColumn(cells []string) bool {
+	for cell := range p.timeCells(cells) {
+		if p.times.column == nil && dependsOnColumn(cell) {
+			return true
+		}
+	}
+	return false
+}
+
+// observeTimes reads all times of a file, as import does. One 6/21/2026 shows that 6/5/2026 is in
+// June.
+func (p *rowParser) observeTimes(f *table.File) error {
+	p.times.column = dates.NewColumn(dates.UnknownOrder)
+	return f.Read(func(content io.Reader) error {
+		rows, _, err := newCellReader(f, content, p)
+		cells := make([]string, len(p.columns))
+		for err == nil || errors.As(err, new(*problem)) {
+			if _, err = rows.next(cells); err == nil {
+				for cell := range p.timeCells(cells) {
+					p.times.column.Observe(cell)
+				}
+			}
+		}
+		return ignoreEOF(err)
+	})
+}
+
 // parseWritten parses a cell in any supported format. isNever is set for NULL and its sentinels.
-func parseWritten(cell string) (written dates.Time, isNever, isValid bool) {
+func (p *timeParser) parseWritten(cell string) (written dates.Time, isNever, isValid bool) {
 	if isNull(cell) || meansNever(cell) {
 		return written, true, true
 	}
@@ -43,8 +100,8 @@ func parseWritten(cell string) (written dates.Time, isNever, isValid bool) {
 		written, err := dates.Parse(iso)
 		return written, meansNever(iso), err == nil
 	}
-	if written, isValid = parseNumeric(cell); isValid || unorderedDate.MatchString(cell) {
-		return written, false, isValid
+	if written, isValid = parseNumeric(cell); isValid {
+		return written, false, true
 	}
 
 	// CST may be Chicago or China, so only the offset before it can give the zone.
@@ -57,13 +114,16 @@ func parseWritten(cell string) (written dates.Time, isNever, isValid bool) {
 	}
 
 	written, err := dates.Parse(cell)
+	if dependsOnColumn(cell) && p.column != nil {
+		written, err = p.column.Read(cell)
+	}
 	isPlaceholder := errors.Is(err, dates.ErrNoDate) // such as 0001-01-01
 	return written, false, isPlaceholder || err == nil
 }
 
-// parseAnyTime parses a time in the past or in the future. zone applies if the cell states none.
-func parseAnyTime(cell string, zone dates.ColumnZone) (Interval, *problem) {
-	written, isNever, isValid := parseWritten(cell)
+// parseAny parses a time in the past or in the future. zone applies if the cell states none.
+func (p *timeParser) parseAny(cell string, zone dates.ColumnZone) (Interval, *problem) {
+	written, isNever, isValid := p.parseWritten(cell)
 	switch {
 	case isNever:
 		return Interval{}, nil
@@ -92,14 +152,14 @@ func parseAnyTime(cell string, zone dates.ColumnZone) (Interval, *problem) {
 		}
 	}
 
-	earliest, latest := zone.Bounds(written)
-	return Interval{earliest, latest}, nil
+	at := zone.Range(written)
+	return Interval{at.Earliest, at.OptOut}, nil
 }
 
 // parse parses the time of an event. It rejects future times. The server would replace them with
 // the import time, so rerunning the import could override events recorded since the first run.
 func (p *timeParser) parse(cell string, zone dates.ColumnZone) (Interval, *problem) {
-	at, found := parseAnyTime(cell, zone)
+	at, found := p.parseAny(cell, zone)
 	if at.Earliest.After(p.now) {
 		p.now = time.Now()
 	}

@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
+	"github.com/consentd/consentd/internal/lib/dates"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/internal/table/idcell"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -211,8 +212,8 @@ func (r *request) eventFromForm(kind consentv1.EventKind) (*consentv1.Event, err
 	switch {
 	case !isDenial:
 		ev.OccurredAt = timestamppb.New(span.Start)
-	case span.Latest.Before(time.Now()):
-		ev.OccurredAt = timestamppb.New(span.Latest)
+	case span.OptOut.Before(time.Now()):
+		ev.OccurredAt = timestamppb.New(span.OptOut)
 	}
 	return ev, err
 }
@@ -381,7 +382,7 @@ func (r *request) described() (*consentv1.Event, error) {
 
 // pastDay parses a date that isn't in the future. It returns nil for any other input.
 func (r *request) pastDay(text string) *string {
-	read, err := lists.ParseTime(text, r.console.o.Zone)
+	read, err := dates.ParseRange(text, r.console.o.Zone)
 	if err != nil || !read.IsDate || read.Start.After(time.Now()) {
 		return nil
 	}
@@ -449,7 +450,7 @@ func (r *request) facts() ([]*consentv1.Event, error) {
 	a := e.GetAttributes()
 	text := func(name string) string { return strings.TrimSpace(r.PostFormValue(name)) }
 	if country := strings.ToUpper(text("country")); country != "" {
-		if country != "UK" && lists.CallingCode(country) == "" { // the server maps UK to GB
+		if country != "UK" && idcell.CallingCode(country) == "" { // the server maps UK to GB
 			return nil, r.mistake("country", "No country has this code: write two letters, such as DE",
 				"Kein Land hat dieses Kürzel: bitte zwei Buchstaben schreiben, etwa DE")
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/subjectid"
+	"github.com/consentd/consentd/internal/table/idcell"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"golang.org/x/text/language"
@@ -99,7 +100,7 @@ func findPerson(r *request) error {
 	// answer applies only to that number.
 	country := r.console.o.Country
 	if code := r.PostFormValue("code"); code != "" {
-		country = lists.CountryOfCode(code)
+		country = idcell.CountryOfCode(code)
 		if !isPhone(typed, country) {
 			return r.refuseCallingCode(typed, code)
 		}
@@ -128,7 +129,7 @@ func findPerson(r *request) error {
 
 // refuseCallingCode asks again for the country of a phone number.
 func (r *request) refuseCallingCode(typed, code string) error {
-	otherIDs, _ := lists.ParseSubject(typed, "")
+	otherIDs, _ := idcell.ParseSubject(typed, "")
 	mistake := r.say(phrase{
 		"This number doesn't exist with that code", "Diese Nummer gibt es mit dieser Vorwahl nicht",
 	})
@@ -142,16 +143,16 @@ func (r *request) proposeCallingCode(number string) string {
 	tags, _, _ := language.ParseAcceptLanguage(r.Header.Get("Accept-Language"))
 	for _, tag := range append(tags, languages...) {
 		if region, _ := tag.Region(); isPhone(number, region.String()) {
-			return lists.CallingCode(region.String())
+			return idcell.CallingCode(region.String())
 		}
 	}
 	return ""
 }
 
-// parseID is like lists.ParseSubject, but accepts only ids that can be checked. It returns the
+// parseID is like idcell.ParseSubject, but accepts only ids that can be checked. It returns the
 // lists error for a phone number without a country, and a mistakeError for other invalid input.
 func parseID(typed, country string) ([]string, error) {
-	ids, err := lists.ParseSubject(typed, country)
+	ids, err := idcell.ParseSubject(typed, country)
 	if err != nil && missingIn(err) != lists.OptionCountry {
 		return ids, &mistakeError{
 			"This isn't one complete phone number: write it as +49 30 12345678",
@@ -268,6 +269,6 @@ func (r *request) recordOf(ctx context.Context, id string) (*consentv1.SubjectRe
 
 // isPhone reports whether typed is a phone number, given the default country.
 func isPhone(typed, country string) bool {
-	ids, err := lists.ParseSubject(typed, country)
+	ids, err := idcell.ParseSubject(typed, country)
 	return err == nil && strings.HasPrefix(ids[len(ids)-1], "+")
 }

@@ -128,7 +128,8 @@ func newConsole(tb testing.TB, o Options) *browser {
 	tb.Cleanup(b.console.Close)
 	tb.Cleanup(s.Close)
 	jar, _ := cookiejar.New(nil)
-	b.Client, b.address = &http.Client{Jar: jar}, s.URL
+	// Closing any test server interrupts the requests of the default transport.
+	b.Client, b.address = &http.Client{Jar: jar, Transport: s.Client().Transport}, s.URL
 	return b
 }
 

@@ -16,6 +16,8 @@ import (
 	"github.com/consentd/consentd/cmd/internal/backoffice/importer"
 	"github.com/consentd/consentd/cmd/internal/backoffice/listaudit"
 	"github.com/consentd/consentd/consent/subjectid"
+	"github.com/consentd/consentd/internal/lib/dates"
+	"github.com/consentd/consentd/internal/table/idcell"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -112,7 +114,7 @@ func isID(text string) bool {
 	if strings.Contains(text, "@") {
 		return true
 	}
-	if _, err := lists.ParseDate(text); err == nil {
+	if _, err := dates.ParseDay(text); err == nil {
 		return false
 	}
 
@@ -121,7 +123,7 @@ func isID(text string) bool {
 		return !isSplit && text == strings.ToLower(text) && len(text) > 1 // looks like a user name
 	}
 
-	if _, err := lists.ParseSubject(text, ""); err != nil {
+	if _, err := idcell.ParseSubject(text, ""); err != nil {
 		return false
 	}
 

@@ -158,7 +158,11 @@ func (c *Console) importList(ctx context.Context, check *listCheck, u *upload, i
 		}
 	}
 	server := check.owner.client.ForTenant(c.o.Tenant)
-	options := importer.Options{Tenant: c.o.Tenant, RefusalsOnly: into.part == recordOptOuts}
+	options := importer.Options{
+		Tenant:       c.o.Tenant,
+		RefusalsOnly: into.part == recordOptOuts,
+		OldOptOuts:   u.oldOptOuts,
+	}
 	summary, err := importer.Import(ctx, server, list, options, visit)
 
 	// The result counts the rows that couldn't be checked, and the page needs no cause.

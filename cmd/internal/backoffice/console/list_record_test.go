@@ -16,12 +16,11 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/callers"
+	"google.golang.org/grpc"
 )
 
 // uploadAll uploads several files in one form and returns the result page.
@@ -381,7 +380,8 @@ func TestRefusalsAreRecorded(t *testing.T) {
 	}
 
 	jar, _ := cookiejar.New(nil)
-	officer := &browser{&http.Client{Jar: jar}, t, marketing.console, marketing.address}
+	session := &http.Client{Jar: jar, Transport: marketing.Transport}
+	officer := &browser{session, t, marketing.console, marketing.address}
 	officer.post("/sign-in", http.StatusOK, url.Values{"token": {"officer"}})
 	write(t, c, &consentv1.Event{ // newer than the import
 		Subject: "berta@example.org", Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN,

@@ -39,8 +39,14 @@ type Options struct {
 	// RefusalsOnly records only the events that IsRefusal accepts, so the refuse role is
 	// sufficient.
 	RefusalsOnly bool
+	// OldOptOuts declares that the list repeats earlier imports. An undated opt-out then still ends
+	// the consent in its own row: see lists.Reader.EndOwnConsents.
+	OldOptOuts bool
+
 	// Interrupted, if set, is called with the cause before an interrupted import resumes.
 	Interrupted func(error)
+
+	onlyRepeats bool // skips the rows without lists.Row.Repeats
 }
 
 // Counts tallies an import's rows by outcome. Each row counts once, under the first outcome that
@@ -180,6 +186,12 @@ func Import(
 		return r.summary, table
 	}
 
+	if o.OldOptOuts {
+		if err := endOwnConsents(ctx, server, list, o); err != nil {
+			return r.summary, err
+		}
+	}
+
 	var failed error
 	for reply, err := range server.Import(ctx, r.rows, client.ImportOptions{
 		ValidateOnly: o.ValidateOnly,
@@ -217,6 +229,9 @@ func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
 			return
 		}
 
+		if r.o.onlyRepeats && len(row.Repeats) == 0 {
+			continue
+		}
 		row.Fields = nil
 		number := numbers.Next(row.Number, row.Subject)
 		if r.o.RefusalsOnly {

@@ -6,13 +6,13 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/answerdiff"
+	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/proto"
 )
 
 // Replays collects the undated opt-outs that an import didn't apply, to find those that leave a
@@ -216,4 +216,33 @@ func attributeLosses(comparison *consentv1.Comparison, batch []*replay) (unclear
 		}
 	}
 	return unclear
+}
+
+// endOwnConsents makes a list end the consent in each row whose undated opt-out is a replay, although
+// that consent still applies. A dry run finds these rows. In any other row, the added opt-out would
+// backdate the real one, and would outlast its retraction.
+func endOwnConsents(ctx context.Context, server *client.Client, list *lists.Reader, o Options) error {
+	isNeeded := map[uint64]bool{}
+	list.EndOwnConsents(func(uint64) bool { return true })
+
+	o.OldOptOuts, o.ValidateOnly, o.Interrupted, o.onlyRepeats = false, true, nil, true
+	_, err := Import(ctx, server, list, o, func(_ *Summary, row *Row) {
+		isReplay, endsConsent := false, false
+		for i, effect := range row.Effects {
+			if slices.Contains(row.Repeats, row.Events[i]) {
+				endsConsent = endsConsent || effect == consentv1.Effect_EFFECT_APPLIED
+			} else if isUndatedOptOut(row.Events[i]) {
+				isReplay = isReplay || effect == consentv1.Effect_EFFECT_UNCHANGED
+			}
+		}
+		if isReplay && endsConsent {
+			isNeeded[row.Number] = true
+		}
+	})
+	if err != nil {
+		return err
+	}
+
+	list.EndOwnConsents(func(number uint64) bool { return isNeeded[number] })
+	return list.Reset()
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -18,17 +17,14 @@ import (
 var errOtherRow = errors.New(
 	"another row of this person is invalid, so an opt-out could be missed")
 
-// ErrTooManyAliases rejects the rows of an id whose aliases exceed checkcore.MaxPersonAliases.
-var ErrTooManyAliases = fmt.Errorf("the id has over %d aliases, so it can't be checked: remove "+
-	"the rows of shared ids such as \"guest\"", checkcore.MaxPersonAliases)
-
 // SharedIDs remembers the ids that have too many aliases or events. Each of them fails thousands of
 // rows, of which only the first is worth a message. The zero value is ready to use.
 type SharedIDs struct{ isSeen map[string]bool }
 
 // IsRepeat notes a rejected row, and reports whether an earlier row had the same shared id.
 func (s *SharedIDs) IsRepeat(subject string, rejected error) bool {
-	if !errors.Is(rejected, ErrTooManyAliases) && !errors.Is(rejected, lists.ErrTooManyEvents) {
+	if !errors.Is(rejected, checkcore.ErrTooManyAliases) &&
+		!errors.Is(rejected, lists.ErrTooManyEvents) {
 		return false
 	}
 	if s.isSeen == nil {
@@ -117,7 +113,7 @@ func (a *Auditor) setAliases(ctx context.Context, row *Row) (err error) {
 	case p.unusable:
 		row.Rejected = errOtherRow
 	case len(p.ids) > checkcore.MaxPersonAliases:
-		row.Rejected = ErrTooManyAliases
+		row.Rejected = checkcore.ErrTooManyAliases
 	case len(p.ids) <= maxAliases:
 		row.aliases = p.ids
 	default:

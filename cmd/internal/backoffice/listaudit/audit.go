@@ -64,6 +64,10 @@ func New(server *client.Client, list *lists.Reader, o Options) (*Auditor, error)
 		},
 	}
 
+	if o.OldOptOuts {
+		list.EndOwnConsents(func(uint64) bool { return true })
+	}
+
 	var err error
 	if list.HasFurtherColumns() {
 		if a.people, err = readPeople(list); err != nil {

@@ -16,13 +16,14 @@ import (
 	"unicode/utf8"
 
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/cmd/internal/backoffice/listaudit"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/tableflags"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/checkcore"
 	"github.com/consentd/consentd/internal/lib/atomicfile"
 	"github.com/consentd/consentd/internal/lib/wording"
-	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/table"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -61,14 +62,12 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 	if !slices.ContainsFunc(f.in, mayHaveRows) {
 		return writeEmptySegment(ctx, c, f, permission)
 	}
-	list, err := lists.Open(f.in, f.options)
+	list, err := table.Open(f.in, f.options)
 	if err != nil {
 		return tableflags.Advise(err)
 	}
 	defer list.Close() //nolint:errcheck // read-only
-	if names := list.SkippedFiles(); len(names) > 0 {
-		c.Messagef("consentd: skipped files that contain no list: %s", strings.Join(names, ", "))
-	}
+	tableflags.ReportWarnings(c, list.Notices())
 
 	question, err := f.Question("")
 	if err != nil {
@@ -86,13 +85,12 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 		SimilarGoods: question.SimilarGoods,
 		Consistency:  question.Consistency,
 	}
-	use := listaudit.ColumnUse{Server: server.Client, Tenant: c.NamedTenant(), Question: asked}
-	if err := tableflags.ConfirmColumn(ctx, c, list, use); err != nil {
-		return c.DescribePermissionError(ctx, err, permission)
+	if err := checkUnsplit(ctx, c, server.Client, list); err != nil {
+		return err
 	}
 	c.ReportUnusedIDs(list.UnusedIDColumns())
 
-	to, file, err := f.openOutput(c, tableflags.InputFiles(list, f.in))
+	to, file, err := f.openOutput(c, list.Paths())
 	if err != nil {
 		return err
 	}
@@ -127,7 +125,7 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 	case optOutsCSV:
 		err = s.writeOptOutTimes(ctx, server.Client)
 	default:
-		err = s.run(ctx, server.Client, len(f.options.FurtherColumns) > 0)
+		err = s.run(ctx, server.Client, len(f.options.Aliases) > 0)
 	}
 	s.unusable.reportRest()
 	s.progress.Clear()
@@ -152,7 +150,7 @@ func checkSegment(ctx context.Context, c *cli.Context, f *segmentFlags, permissi
 // checkAudience prints the warnings about the list. It returns an error if the ids are so wrong
 // that the output would mislead.
 func (s *segment) checkAudience(ctx context.Context, c *cli.Context, server *client.Client) error {
-	tableflags.ReportWarnings(c, s.list)
+	tableflags.ReportWarnings(c, s.list.Warnings())
 	if s.checkedNobody() {
 		return fmt.Errorf("no row is usable (%d read), so nothing was written: correct the "+
 			"rows, or select other columns with --column and --also-column", s.out.Subjects)
@@ -324,10 +322,10 @@ func (s *segment) finishOutput(file *atomicfile.File) error {
 }
 
 type segment struct {
-	list     *lists.Reader
+	list     *table.Reader
 	question client.Segment
 	lines    *bufio.Writer
-	table    *lists.Writer // replaces lines for allowedRows
+	table    *table.Writer // replaces lines for allowedRows
 	format   segmentFormat
 	progress *cli.Progress
 	unusable unusableRows
@@ -364,13 +362,13 @@ type segmentRow struct {
 }
 
 // segmentRowOf returns a row's id, position and error.
-func segmentRowOf(row *lists.Row) segmentRow {
+func segmentRowOf(row *table.Row) segmentRow {
 	return segmentRow{subject: row.Subject, file: row.File, line: row.Line, err: rowProblem(row)}
 }
 
-// keptRow holds what a lists.Writer needs to copy a row. A lists.Row is several times as large.
+// keptRow holds what a table.Writer needs to copy a row. A table.Row is several times as large.
 type keptRow struct {
-	list           string
+	part           int
 	cells, aliases []string
 }
 
@@ -397,7 +395,7 @@ func (s *segment) run(ctx context.Context, server *client.Client, furtherIDs boo
 				reason, rechecked = rechecked[0], rechecked[1:]
 			}
 			if chunk.HasTooManyAliases(i) {
-				row.err = cmp.Or(row.err, listaudit.ErrTooManyAliases)
+				row.err = cmp.Or(row.err, checkcore.ErrTooManyAliases)
 			}
 			if reason == 0 {
 				row.err = cmp.Or(row.err, errOtherRow)
@@ -475,7 +473,7 @@ func (s *segment) nextRow() (waiting *segmentRow, furtherIDs []string, ok bool) 
 	s.unanswered = append(s.unanswered, segmentRowOf(&row))
 	waiting = &s.unanswered[len(s.unanswered)-1]
 	if s.format == allowedRows {
-		waiting.kept = &keptRow{list: row.List, cells: row.Fields, aliases: row.AlsoKnownAs}
+		waiting.kept = &keptRow{part: row.Part, cells: row.Fields, aliases: row.AlsoKnownAs}
 	}
 	return waiting, row.AlsoKnownAs, true
 }
@@ -534,7 +532,7 @@ func (s *segment) countRow(row *segmentRow) {
 
 	s.out.Unusable++
 	s.hasUnusableID = s.hasUnusableID || !row.lacksID()
-	if errors.Is(row.err, listaudit.ErrTooManyAliases) {
+	if errors.Is(row.err, checkcore.ErrTooManyAliases) {
 		s.unusable.addShared(row.file, row.line, row.subject)
 		return
 	}
@@ -566,8 +564,8 @@ func (s *segment) addRow(row *segmentRow, reason consent.Reason) error {
 		return nil
 	case s.format == allowedRows:
 		kept := row.kept
-		return s.table.Write(lists.Row{
-			List:        kept.list,
+		return s.table.Write(table.Row{
+			Part:        kept.part,
 			Subject:     row.subject,
 			AlsoKnownAs: kept.aliases,
 			Fields:      kept.cells,
@@ -585,7 +583,10 @@ func (s *segment) addRow(row *segmentRow, reason consent.Reason) error {
 // startOutput creates the writer, and writes the header if the format has one.
 func (s *segment) startOutput(to io.Writer) (err error) {
 	if s.format == allowedRows {
-		s.table, err = lists.NewTableWriter(to, s.list, s.question.Permission)
+		// A person may open a mailing list in a spreadsheet, whereas a program reads other tables.
+		_, channel := event.SplitPermission(s.question.Permission)
+		isData := !event.KindByName(channel).SendsMessages()
+		s.table, err = table.NewTableWriter(to, s.list.Parts, isData)
 		return err
 	}
 
@@ -620,7 +621,7 @@ func (s *segment) writeLine(start, end string) error {
 
 // writeID writes a line of CSV that begins with an id, and counts the id if it is escaped.
 func (s *segment) writeID(id, end string) error {
-	escaped := lists.EscapeID(id)
+	escaped := table.EscapeID(id)
 	if escaped != id {
 		s.escapedIDs++
 	}
@@ -628,7 +629,7 @@ func (s *segment) writeID(id, end string) error {
 }
 
 // idCell formats an id as a CSV cell.
-func idCell(id string) string { return csvCell(lists.EscapeID(id)) }
+func idCell(id string) string { return csvCell(table.EscapeID(id)) }
 
 // csvCell quotes a string like encoding/csv. A csv.Writer would rescan the decision and reason of
 // every row, which takes an eighth of the command's time.

@@ -120,7 +120,7 @@ func TestKeepColumnsRefusesDifferentFiles(t *testing.T) {
 		"user_id,m\n3,a\n", "n,user_id\na,3\n", "user_id\n3\n", "user_id;n\n3;a\n", "3\n",
 		`{"user_id":3,"n":"a"}`,
 	} {
-		got := clitest.Ask(t, addr, keepColumnsArgs(t, "", "user_id,n\n1,a\n", second)...)
+		got := clitest.Ask(t, addr, keepColumnsArgs(t, "--column 1", "user_id,n\n1,a\n", second)...)
 		if got.Code != cli.ExitFailed || got.Stdout != "" ||
 			!strings.Contains(got.Stderr, "pass only matching files") {
 			t.Errorf("segment with second file %q = %+v, want a refusal", second, got)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/tableflags"
-	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/internal/table"
 	"github.com/spf13/cobra"
 )
 
@@ -19,7 +19,7 @@ type segmentFlags struct {
 	deletions     bool
 	deleteExpired bool
 	guard         cli.AudienceGuard
-	options       lists.Options
+	options       table.Options
 }
 
 // segmentFormat selects the output format.
@@ -186,11 +186,8 @@ Both flags spell ids as in the input, and write a padded id without its padding 
 
 // NewSegmentCommand returns the segment command.
 func NewSegmentCommand(c *cli.Context) *cobra.Command {
-	f := segmentFlags{options: lists.Options{
-		Format:       lists.CSV,
-		SubjectsOnly: true,
-		Unmarked:     true,
-		Stdin:        c.Stdin,
+	f := segmentFlags{options: table.Options{
+		Stdin: c.Stdin,
 	}}
 
 	cmd := &cobra.Command{
@@ -214,9 +211,6 @@ func NewSegmentCommand(c *cli.Context) *cobra.Command {
 	cmd.Flags().StringArrayVar(&f.in, "in", nil,
 		"input `FILE` or directory, or - for standard input; repeatable")
 	tableflags.Add(cmd.Flags(), &f.options)
-	tableflags.AddEncoding(cmd.Flags(), &f.options.Encoding)
-	tableflags.AddFurther(cmd.Flags(), &f.options)
-	tableflags.AddAliasCountry(cmd.Flags(), &f.options)
 	cmd.Flags().StringVar(&f.out, "out", "", "output `FILE`, or - for standard output")
 	cmd.Flags().StringVar(&f.only, "only", "",
 		"`ROWS` to write: allow for the allowed ids, or all for every id with its decision, as CSV")

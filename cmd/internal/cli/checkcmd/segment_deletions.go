@@ -13,7 +13,7 @@ import (
 	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/api/checkcore"
 	"github.com/consentd/consentd/internal/lib/wording"
-	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/internal/table"
 )
 
 const (
@@ -112,7 +112,7 @@ func yieldRestored(yield func(string, []string) bool, ids ...string) bool {
 }
 
 // countIDs samples a row's id, and reports the row if it has a problem or an invalid id.
-func (l *deletionLookup) countIDs(row *lists.Row, subject string, aliases []string, problem error) {
+func (l *deletionLookup) countIDs(row *table.Row, subject string, aliases []string, problem error) {
 	invalid := func(id string) error {
 		if err := refusedID(id); err != nil && !checkcore.IsNobody(id) {
 			return err
@@ -182,7 +182,7 @@ func (l *deletionLookup) finish(c *cli.Context) error {
 // keeping the position of every id would take more memory than the rare failure is worth.
 func (l *deletionLookup) positionOf(id string) string {
 	for err := l.list.Reset(); err == nil; {
-		var row lists.Row
+		var row table.Row
 		if row, err = l.list.Next(); err != nil {
 			break
 		}

@@ -11,11 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"pgregory.net/rapid"
-
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testrapid"
+	"pgregory.net/rapid"
 )
 
 const interestPolicy = `
@@ -39,6 +38,8 @@ const missingID = 0
 
 // export describes how a tool formats a column of ids and an optional score column.
 type export struct {
+	column string // needed if there are several
+
 	name         string
 	header       string
 	row          string // format args: 1-based row number, id
@@ -83,17 +84,21 @@ func javaDouble(id int64) string {
 
 var exports = []export{
 	{name: "pandas", header: "visitor_id\n", row: "%[2]s\n", null: `""`, number: pythonFloat},
-	{name: "pandas with an index", header: ",user_id,score\n", row: "%d,%s,0.5\n",
+	{name: "pandas with an index", column: "user_id",
+		header: ",user_id,score\n", row: "%d,%s,0.5\n",
 		number: pythonFloat},
 	{name: "pandas with Int64", header: "uid\r\n", row: "%[2]s\r\n", null: "<NA>", number: integer},
-	{name: "R's write.csv", header: `"","x"` + "\n", row: `"%d",%s` + "\n", null: "NA",
+	{name: "R's write.csv", column: "x",
+		header: `"","x"` + "\n", row: `"%d",%s` + "\n", null: "NA",
 		number: rDouble},
-	{name: "R's write.table", header: `"user_id" "score"` + "\n", row: `"%d" %s 0.5` + "\n",
+	{name: "R's write.table", column: "user_id",
+		header: `"user_id" "score"` + "\n", row: `"%d" %s 0.5` + "\n",
 		null: "NA", number: rDouble},
 	{name: "psql", header: " distinct_id \n-------------\n", row: " %11[2]s\n",
 		footer: "(%d rows)\n\n", number: integer},
-	{name: "psql with columns", header: " user_id | score \n---------+-------\n",
-		row: " %7[2]s |   0.5\n", footer: "(%d rows)\n\n", number: integer},
+	{name: "psql with columns", column: "user_id",
+		header: " user_id | score \n---------+-------\n",
+		row:    " %7[2]s |   0.5\n", footer: "(%d rows)\n\n", number: integer},
 	{name: "psql -t", row: " %11[2]s\n", number: integer, mayBeRefused: true},
 	{name: "psql -At", row: "%[2]s|0.5\n", number: integer, mayBeRefused: true},
 	{name: "psql's COPY", row: "%[2]s\n", null: `\N`, number: integer},
@@ -139,10 +144,11 @@ func TestNoObjectorInExports(t *testing.T) {
 		tool := rapid.SampledFrom(exports).Draw(r, "tool")
 
 		list := tool.write(ids)
-		got := clitest.Call{
-			Args:  []string{"segment", "reco", "--in", "-", "--only", "all", "--out", decided},
-			Stdin: list, Env: clitest.SettingsFor(t, addr),
-		}.Run(t)
+		args := []string{"segment", "reco", "--in", "-", "--only", "all", "--out", decided}
+		if tool.column != "" {
+			args = append(args, "--column", tool.column)
+		}
+		got := clitest.Call{Args: args, Stdin: list, Env: clitest.SettingsFor(t, addr)}.Run(t)
 		if got.Code == cli.ExitFailed && tool.mayBeRefused {
 			return
 		}
@@ -215,7 +221,8 @@ func TestRowsOfOnePersonInTwoSpellings(t *testing.T) {
 	addr := startWithObjectors(t, 1002)
 
 	ids := clitest.WriteFile(t, "ids.csv", "user_id,other\n16,\n16.0,1002\n17,\n")
-	got := clitest.Must(t, addr, "segment", "reco", "--in", ids, "--also-column", "other")
+	got := clitest.Must(t, addr, "segment", "reco", "--in", ids, "--column", "user_id",
+		"--also-column", "other")
 	if got != "17\n" {
 		t.Errorf("segment = %q, want only id 17", got)
 	}
@@ -265,7 +272,8 @@ func TestSegmentToCSV(t *testing.T) {
 		{"a.csv", "--only all --keep-columns", "earlier", "only the allowed", cli.ExitUsage},
 	} {
 		out := clitest.WriteFile(t, tt.out, "earlier")
-		args := append(strings.Fields("segment reco "+tt.flags), "--in", list, "--out", out)
+		args := append(strings.Fields("segment reco --column user_id "+tt.flags),
+			"--in", list, "--out", out)
 		got := clitest.Ask(t, addr, args...)
 
 		text, _ := os.ReadFile(out)

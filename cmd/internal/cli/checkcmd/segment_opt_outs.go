@@ -14,7 +14,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/lib/wording"
-	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/internal/table"
 )
 
 // optOutTimeLayout has a fixed width, so that the times also sort as text.
@@ -46,13 +46,13 @@ type optOutRow struct {
 	answered int       // number of ids with a response
 	latest   time.Time // the latest opt-out of those ids
 
-	isGuessed map[string]bool // see lists.Reader.GuessedAliases
+	isGuessed map[string]bool // see table.Reader.GuessedAliases
 }
 
 // writeOptOutTimes writes the ids that have an opt-out. Without aliases, it streams the rows.
 func (s *segment) writeOptOutTimes(ctx context.Context, server *client.Client) error {
 	l := &optOutLookup{segment: s}
-	if s.list.HasFurtherColumns() {
+	if s.list.HasAliases() {
 		l.shared = &sharedTimes{isListed: map[string]bool{}, latest: map[string]time.Time{}}
 	}
 
@@ -109,7 +109,7 @@ func (l *optOutLookup) ids(yield func(string) bool) {
 // usableIDs returns the valid ids of a row, starting with the subject. An error in one cell doesn't
 // discard the other cells, because their opt-outs would be missed. A placeholder such as NULL or
 // undefined is omitted, because many people share it.
-func usableIDs(row *lists.Row) []string {
+func usableIDs(row *table.Row) []string {
 	ids := make([]string, 0, 1+len(row.AlsoKnownAs))
 	if !row.InvalidSubject {
 		ids = append(ids, row.Subject)

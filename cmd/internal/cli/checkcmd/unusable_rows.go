@@ -2,13 +2,20 @@ package checkcmd
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"strings"
 
-	"github.com/consentd/consentd/cmd/internal/backoffice/listaudit"
+	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/cmd/internal/cli/tableflags"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/consent/subjectid"
+	"github.com/consentd/consentd/internal/api/checkcore"
 	"github.com/consentd/consentd/internal/lib/wording"
-	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/internal/table"
+	"github.com/consentd/consentd/internal/table/idcell"
+	"github.com/consentd/consentd/internal/table/rowerr"
 )
 
 // maxNamedRows is the maximum number of unusable rows that are reported individually.
@@ -28,7 +35,7 @@ type unusableRows struct {
 	count int
 	named int // the rows that were reported
 
-	sharedIDs listaudit.SharedIDs
+	isShared map[string]bool // the ids with too many aliases, by personKey
 }
 
 func (u *unusableRows) add(file string, line int, err error) {
@@ -41,8 +48,12 @@ func (u *unusableRows) add(file string, line int, err error) {
 // addShared counts a row whose id has too many aliases, and reports the first row of each such id.
 func (u *unusableRows) addShared(file string, line int, subject string) {
 	u.count++
-	if !u.sharedIDs.IsRepeat(subject, listaudit.ErrTooManyAliases) {
-		u.name(file, line, listaudit.ErrTooManyAliases)
+	if u.isShared == nil {
+		u.isShared = map[string]bool{}
+	}
+	if key := personKey(subject); !u.isShared[key] {
+		u.isShared[key] = true
+		u.name(file, line, checkcore.ErrTooManyAliases)
 	}
 }
 
@@ -60,7 +71,7 @@ func (u *unusableRows) reportRest() {
 }
 
 // rowProblem returns the reason why a row can't be checked with all its aliases, or nil.
-func rowProblem(row *lists.Row) error {
+func rowProblem(row *table.Row) error {
 	if row.Err != nil {
 		return row.Err
 	}
@@ -77,8 +88,8 @@ func (r *segmentRow) lacksID() bool {
 	// A JSON export without any key, such as [], is read as a list with one id per line.
 	isEmptyJSON := r.subject != "" && strings.Trim(r.subject, "[]{}, ") == ""
 
-	why, found := errors.AsType[*lists.RowError](r.err)
-	return isEmptyJSON || (found && why.Reason() == "NO_SUBJECT")
+	why, found := errors.AsType[*rowerr.Error](r.err)
+	return isEmptyJSON || (found && why.Reason() == rowerr.NoSubject)
 }
 
 // refusedID returns an error if the server would reject the id.
@@ -87,4 +98,41 @@ func refusedID(id string) error {
 		return errors.New("the id " + fault)
 	}
 	return nil
+}
+
+// checkUnsplit returns an error if the ids of a table appear to be lines with several fields, such
+// as 411#F. Only the records tell such a line from an id: a field has one, and no line has.
+func checkUnsplit(
+	ctx context.Context, c *cli.Context, server *client.Client, list *table.Reader,
+) error {
+	if !list.MayBeUnsplit() {
+		return nil
+	}
+
+	var lines, fields cli.IDSample
+	rows, split, isCertain := 0, 0, false
+	for ; rows < cli.SampleSize; rows++ {
+		row, err := list.Next()
+		if err != nil {
+			break // the rows are read again, and then fail in the same way
+		}
+		found := idcell.Fields(subjectid.Restored(row.Subject))
+		if row.Err != nil || found == nil {
+			continue
+		}
+
+		split++
+		isCertain = isCertain || idcell.IsJoinedByColons(row.Subject)
+		lines.Add(row.Subject)
+		for _, field := range found {
+			fields.Add(field)
+		}
+	}
+
+	mayBeUnsplit := isCertain || 2*split >= rows && c.KnowsAny(ctx, server, &fields)
+	if mayBeUnsplit && !c.KnowsAny(ctx, server, &lines) {
+		return tableflags.Advise(rowerr.Needs(rowerr.OptionSeparator, rowerr.SeveralSubjects,
+			"the ids appear to contain several fields, such as an id and a rating"))
+	}
+	return list.Reset()
 }

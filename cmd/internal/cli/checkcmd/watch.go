@@ -9,18 +9,16 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/consentd/consentd/cache/nearcache"
 	"github.com/consentd/consentd/client"
-	"github.com/consentd/consentd/cmd/internal/backoffice/listaudit"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/tableflags"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/lib/ctxsleep"
-	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/internal/table"
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 // NewWatchCommand returns the watch command.
@@ -28,11 +26,8 @@ func NewWatchCommand(c *cli.Context) *cobra.Command {
 	var q cli.CheckFlags
 	list := &watchList{
 		cli: c,
-		options: lists.Options{
-			Format:       lists.CSV,
-			SubjectsOnly: true,
-			Unmarked:     true,
-			Stdin:        c.Stdin,
+		options: table.Options{
+			Stdin: c.Stdin,
 		},
 	}
 
@@ -63,9 +58,6 @@ A list of 100 or more ids is refused if all are allowed, although no sampled id 
 	cmd.Flags().StringArrayVar(&list.paths, "ids", nil,
 		"`FILE` of ids, one per line or in a CSV column, or - for standard input; repeatable")
 	tableflags.Add(cmd.Flags(), &list.options)
-	tableflags.AddEncoding(cmd.Flags(), &list.options.Encoding)
-	tableflags.AddFurther(cmd.Flags(), &list.options)
-	tableflags.AddAliasCountry(cmd.Flags(), &list.options)
 	list.guard.AddFlag(cmd.Flags())
 	cobra.CheckErr(cmd.MarkFlagRequired("ids"))
 	q.AddSubject(cmd)
@@ -107,12 +99,7 @@ func runWatch(
 		SubjectType:  question.SubjectType,
 		SimilarGoods: question.SimilarGoods,
 	}
-	list.use = listaudit.ColumnUse{
-		Server:    server.Client,
-		Tenant:    c.NamedTenant(),
-		Question:  asked,
-		IsLasting: true,
-	}
+	list.server, list.question = server.Client, asked
 	if err := list.read(ctx, first); err != nil {
 		return c.DescribePermissionError(ctx, err, permission)
 	}
@@ -213,8 +200,9 @@ func isFinal(err error) bool {
 type watchList struct {
 	cli      *cli.Context
 	paths    []string
-	options  lists.Options
-	use      listaudit.ColumnUse
+	options  table.Options
+	server   *client.Client
+	question client.Segment
 	guard    cli.AudienceGuard
 	subjects []string
 	people   watchPeople   // nil without alias columns
@@ -229,7 +217,7 @@ type watchList struct {
 var errEscapedID = errors.New("ambiguous id: the leading apostrophe may be a spreadsheet escape " +
 	"character. Export the ids unescaped, so that no opt-out is missed")
 
-func (l *watchList) open() (*lists.Reader, error) {
+func (l *watchList) open() (*table.Reader, error) {
 	// Stat the files before reading them, so that a concurrent change is detected.
 	if !slices.Contains(l.paths, "-") {
 		files, err := l.stat()
@@ -239,7 +227,7 @@ func (l *watchList) open() (*lists.Reader, error) {
 		l.files = files
 	}
 
-	list, err := lists.Open(l.paths, l.options)
+	list, err := table.Open(l.paths, l.options)
 	return list, tableflags.Advise(err)
 }
 
@@ -254,14 +242,15 @@ func (l *watchList) stat() (files []os.FileInfo, err error) {
 }
 
 // read loads the list's distinct ids, without normalizing them.
-func (l *watchList) read(ctx context.Context, list *lists.Reader) error {
-	if err := tableflags.ConfirmColumn(ctx, l.cli, list, l.use); err != nil {
+func (l *watchList) read(ctx context.Context, list *table.Reader) error {
+	tableflags.ReportWarnings(l.cli, list.Notices())
+	if err := checkUnsplit(ctx, l.cli, l.server, list); err != nil {
 		return err
 	}
 	l.cli.ReportUnusedIDs(list.UnusedIDColumns())
 
 	var people watchPeople
-	if list.HasFurtherColumns() {
+	if list.HasAliases() {
 		people = watchPeople{}
 	}
 
@@ -303,10 +292,10 @@ func (l *watchList) read(ctx context.Context, list *lists.Reader) error {
 	people.finish(&unusable)
 	unusable.reportRest()
 	l.cli.ReportHashes(list.HashedColumns())
-	tableflags.ReportWarnings(l.cli, list)
+	tableflags.ReportWarnings(l.cli, list.Warnings())
 
 	allAllowed := func() (bool, error) { return l.allAllowed(ctx, subjects, people) }
-	if err := guard.Check(ctx, l.cli, l.use.Server, allAllowed); err != nil {
+	if err := guard.Check(ctx, l.cli, l.server, allAllowed); err != nil {
 		return err
 	}
 
@@ -332,7 +321,7 @@ func (l *watchList) allAllowed(
 		}
 	}
 
-	for chunk, err := range l.use.Server.CheckPeople(ctx, l.use.Question, withAliases) {
+	for chunk, err := range l.server.CheckPeople(ctx, l.question, withAliases) {
 		if err != nil {
 			return false, err
 		}

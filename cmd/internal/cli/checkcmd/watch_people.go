@@ -6,7 +6,7 @@ import (
 
 	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/api/checkcore"
-	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/internal/table"
 )
 
 // watchPeople holds the ids of each person in a list with alias columns, by personKey. A recheck
@@ -27,7 +27,7 @@ func personKey(subject string) string {
 	return key
 }
 
-func (all watchPeople) add(row *lists.Row) {
+func (all watchPeople) add(row *table.Row) {
 	key := personKey(row.Subject)
 	p := all[key]
 	if p == nil {

@@ -17,14 +17,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/console"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
 	"github.com/consentd/consentd/internal/lib/certs"
-	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/internal/table/idcell"
+	"github.com/spf13/cobra"
 )
 
 type consoleFlags struct {
@@ -77,7 +76,7 @@ roles.`,
 			"asks)", func(code string) error {
 			code = strings.ToUpper(strings.TrimSpace(code))
 			f.options.Country = code
-			if lists.CallingCode(code) == "" {
+			if idcell.CallingCode(code) == "" {
 				return fmt.Errorf("invalid country code %q: use two letters, such as DE", code)
 			}
 			return nil

@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/tableflags"
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
+	"github.com/consentd/consentd/internal/lib/dates"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/spf13/pflag"
 )
@@ -205,14 +205,14 @@ func (f *flags) parseLayout(set *pflag.FlagSet) (*consenttable.Layout, error) {
 	}
 
 	if f.at != "" {
-		at, err := lists.ParseTime(f.at, l.Zone)
+		at, err := dates.ParseRange(f.at, l.Zone)
 		if err != nil {
 			return nil, fmt.Errorf("invalid --at: %w", err)
 		}
 		if at.Earliest.After(time.Now()) {
 			return nil, fmt.Errorf("--at %q is in the future: check --timezone", f.at)
 		}
-		l.At = consenttable.Interval{Earliest: at.Earliest, Latest: at.Latest}
+		l.At = consenttable.Interval{Earliest: at.Earliest, Latest: dates.OffMidnight(at.Latest)}
 	}
 
 	if err := l.Validate(); err != nil {

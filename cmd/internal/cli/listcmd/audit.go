@@ -82,7 +82,7 @@ person's ids applies. A cell may list several aliases, as in "a,b", {a,b} or a J
 
 	flags := cmd.Flags()
 	f.add(flags)
-	tableflags.AddFurther(flags, &f.options)
+	tableflags.AddAliases(flags, &f.options.FurtherColumns)
 	flags.StringVar(&f.format, "format", "",
 		"auto or mailchimp to also use the list's consents, or csv to use only recorded events "+
 			"(default: recorded events and the list's opt-outs)")
@@ -98,8 +98,8 @@ person's ids applies. A cell may list several aliases, as in "a,b", {a,b} or a J
 
 // setOptions validates the flags, and sets the options that depend on several of them.
 func (f *auditFlags) setOptions() error {
-	if err := tableflags.ValidateOnly(f.only); err != nil {
-		return err
+	if f.only != "" && !strings.EqualFold(f.only, "allow") {
+		return cli.UsageErrorf("invalid --only %q: must be allow", f.only)
 	}
 	if f.only != "" && f.out == "" {
 		return cli.UsageErrorf("--only requires an output file: add --out FILE.csv")
@@ -136,8 +136,8 @@ func (f *auditFlags) setOptions() error {
 	}
 
 	// An import fails if the zone matters. An audit records nothing, so it can simply deny.
-	if options.NewOptOuts {
-		f.times.PostponeOptOuts(options, f.at)
+	if options.NewOptOuts && f.times.AssumesUTC(f.at) {
+		options.AtLatest = f.times.LatestAnywhere(f.at)
 	}
 	return nil
 }
@@ -225,7 +225,7 @@ func runAudit(
 
 	var file *atomicfile.File
 	if f.out != "" && f.out != "-" {
-		if file, err = cli.CreateAtomic(f.out, tableflags.InputFiles(list, paths)...); err != nil {
+		if file, err = cli.CreateAtomic(f.out, list.Paths()...); err != nil {
 			return err
 		}
 		defer file.Discard()
@@ -259,7 +259,7 @@ func runAudit(
 		}
 	}
 
-	tableflags.ReportWarnings(c, list)
+	tableflags.ReportWarnings(c, list.Warnings())
 	return reportAudit(c, f, list, &out, run.notes)
 }
 

@@ -146,11 +146,13 @@ func TestReportsEscapeFormulas(t *testing.T) {
 	const table = "user_id,name\n=1+1,=A1\n=2+2,\n-a,\n'-b,\n'-c,\n'-d,\n"
 	const allowed = "=1+1\n-a\n'-d\n"
 
-	if got := pipeTable(t, addr, table, "segment reco --in -"); got.Stdout != allowed {
+	got := pipeTable(t, addr, table, "segment reco --in - --column user_id")
+	if got.Stdout != allowed {
 		t.Errorf("segment = %+v, want stdout %q", got, allowed)
 	}
 	for _, command := range []string{
-		"segment reco --in - --only all", "audit - --permission reco --format csv",
+		"segment reco --in - --column user_id --only all",
+		"audit - --permission reco --format csv",
 	} {
 		path := filepath.Join(t.TempDir(), "report.csv")
 		got := pipeTable(t, addr, table, command+" --out "+path)
@@ -165,7 +167,8 @@ func TestReportsEscapeFormulas(t *testing.T) {
 			t.Errorf("report of %s = %q, want 3 ALLOW rows and no unescaped formula",
 				command, report)
 		}
-		if got := pipeTable(t, addr, report, "segment reco --in -"); got.Stdout != allowed {
+		got = pipeTable(t, addr, report, "segment reco --in - --column 1")
+		if got.Stdout != allowed {
 			t.Errorf("segment on the output of %q = %+v, want stdout %q", command, got, allowed)
 		}
 	}

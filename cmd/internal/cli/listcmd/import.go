@@ -2,6 +2,7 @@
 package listcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/backoffice/listaudit"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/undo"
+	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/lists"
 	"github.com/spf13/cobra"
 )
@@ -137,6 +139,7 @@ func (f *importFlags) setOptions(stdin io.Reader) error {
 	options := &f.options
 	options.Stdin = stdin
 	options.Unmarked = true
+	options.KeepsOptOuts = true
 
 	options.Format = lists.Auto
 	if len(f.columns) > 0 {
@@ -221,8 +224,25 @@ func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 					LeftOut: list.SkippedFiles(),
 				},
 			}
-			return i.run(ctx, server)
+			err := i.run(ctx, server)
+			if unread := unreadError(list); unread != nil {
+				// An exit code without a message, such as that of an unknown name, must not hide this error.
+				c.Messagef("consentd: %v", unread)
+				return cmp.Or(err, cli.SilentExit(cli.ExitFailed))
+			}
+			return err
 		})
+}
+
+// unreadError returns an error that names the first files that a list couldn't read, or nil.
+func unreadError(list *lists.Reader) error {
+	unread := list.Unread()
+	if len(unread) == 0 {
+		return nil
+	}
+	return fmt.Errorf("only opt-outs were imported, because %s may withdraw the consents:\n%w",
+		wording.CountOf(len(unread), "unread file"),
+		errors.Join(unread[:min(len(unread), maxShownFiles)]...))
 }
 
 // undoImport undoes an import. Given the original list and flags, it also prints the ids of people

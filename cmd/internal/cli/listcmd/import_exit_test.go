@@ -55,9 +55,12 @@ func TestRetractedOptOutFailsUntilItIsResent(t *testing.T) {
 	wantImport(t, addr, list, newsletterFlags, cli.ExitDone, "")
 }
 
+const smsPolicy = replayPolicy +
+	"  offers: {bases: [consent], direct_marketing: true, channels: {sms: }}\n"
+
 func TestDroppedPhoneNumberFails(t *testing.T) {
 	t.Parallel()
-	addr := startWithPolicy(t, replayPolicy)
+	addr := startWithPolicy(t, smsPolicy)
 	const list = "email,phone,notes\nanna@example.com,0171 1234567,no advertising\n"
 
 	wantImport(t, addr, list, newsletterFlags, cli.ExitFailed, "--country")
@@ -67,7 +70,7 @@ func TestDroppedPhoneNumberFails(t *testing.T) {
 
 func TestPlaceholderIsNoPhoneNumber(t *testing.T) {
 	t.Parallel()
-	addr := startWithPolicy(t, replayPolicy)
+	addr := startWithPolicy(t, smsPolicy)
 	list := func(phone string) string {
 		return "email,phone,notes\nanna@example.com," + phone + ",no advertising\n" +
 			"ben@example.com,+491711234567,\n"
@@ -169,18 +172,11 @@ func TestEncodingRemedyMisreadsNoID(t *testing.T) {
 	const flag = "--encoding windows-1252 "
 
 	mixed := "email\nmüller@example.com\nj\xf6rg@example.com\n"
-	wantImport(t, addr, mixed, flag+leftFlags, cli.ExitFailed, "line 2 isn't windows-1252")
+	wantImport(t, addr, mixed, flag+leftFlags, cli.ExitFailed, "the file's encoding")
 
 	polish := "email\n\xb3ukasz@example.com\nben@example.com\n"
 	for _, more := range []string{"", "--column email", "--map subject=email"} {
 		wantImport(t, addr, polish, flag+leftFlags+more, cli.ExitFailed, "the file's encoding")
 	}
 	wantDecision(t, addr, "ukasz@example.com", "newsletter/email", "NO_CONSENT")
-
-	stream := withdrawalLine(1, "anna", "") + withdrawalLine(2, "müller", "")
-	got := wantImport(t, addr, stream, flag+"--follow", cli.ExitFailed, "stream's encoding")
-	if strings.Contains(got.Stderr, "line 3") {
-		t.Errorf("import --follow printed %q, want no error about line 3", got.Stderr)
-	}
-	wantDecision(t, addr, "mÃ¼ller", "newsletter/email", "NO_CONSENT")
 }

@@ -4,17 +4,18 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
-
-	"github.com/spf13/pflag"
 
 	"github.com/consentd/consentd/cmd/internal/backoffice/listaudit"
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/tableflags"
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
+	"github.com/consentd/consentd/internal/table/idcell"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/spf13/pflag"
 )
 
 // listFlags are the flags that import and audit share. They supply information that a list lacks.
@@ -33,7 +34,9 @@ func (f *listFlags) add(flags *pflag.FlagSet) {
 	o := &f.options
 	flags.StringVar(&o.Permission, "permission", "",
 		"permission that the list applies to, such as newsletter/email")
-	tableflags.Add(flags, o)
+	flags.StringVar(&o.Column, "column", "",
+		"id `COLUMN`, by name or 1-based position (default: auto-detect)")
+	tableflags.AddFormat(flags, &o.Separator, &o.NoHeader)
 	tableflags.AddEncoding(flags, &o.Encoding)
 
 	flags.Uint32Var(&o.NoticeVersion, "notice-version", 0,
@@ -73,7 +76,7 @@ func (f *listFlags) add(flags *pflag.FlagSet) {
 	flags.Func("country", "default country `code` for phone numbers, such as DE",
 		func(code string) error {
 			o.Country = strings.ToUpper(strings.TrimSpace(code))
-			if lists.CallingCode(o.Country) == "" {
+			if idcell.CallingCode(o.Country) == "" {
 				return fmt.Errorf("invalid country code %q: use two letters, such as DE",
 					o.Country)
 			}
@@ -107,7 +110,21 @@ func (f *listFlags) confirmColumn(
 ) error {
 	use.Tenant = c.NamedTenant()
 	use.Question.Permission = f.options.Permission
-	return tableflags.ConfirmColumn(ctx, c, list, use)
+	use.Warner = guessWarner{c}
+	return tableflags.Advise(listaudit.ConfirmColumn(ctx, list, use))
+}
+
+type guessWarner struct{ cli *cli.Context }
+
+// WarnGuess implements lists.GuessWarner.
+func (w guessWarner) WarnGuess(file, column string, others []string) {
+	quoted := make([]string, len(others))
+	for i, name := range others {
+		quoted[i] = strconv.Quote(name)
+	}
+	w.cli.Messagef("consentd: warning: %s: assuming the ids are in column %q, but %s may "+
+		"also contain ids. Set --column to the id column that your application checks",
+		cli.OneLine(file), column, strings.Join(quoted, " or "))
 }
 
 // resolve completes the options once all flags are known.
@@ -122,7 +139,8 @@ func (f *listFlags) resolve() error {
 		return cli.UsageErrorf("--old-opt-outs can't be combined with --new-opt-outs: choose the " +
 			"first for a full export, and the second for only the latest opt-outs")
 	}
-	f.times.SetRowTimes(&f.options, f.at)
+	at, zone := f.times.RowTimes(f.at)
+	f.options.At, f.options.AtLatest, f.options.Zone = at.Earliest, at.Latest, zone
 
 	// The server replaces a future time, such as the end of today, with the time of each import. A
 	// rerun would then cancel the consents in between.

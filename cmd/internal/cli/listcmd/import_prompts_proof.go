@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/dates"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/lists"
 )
@@ -72,7 +73,7 @@ func proofQuestions(f *listFlags, undated int, gaps *proofGaps) []proofQuestion 
 	isNeeded := func(index int) bool { return undated > 0 || gaps.missing[index] > 0 }
 
 	setTime := func(text string) error {
-		at, err := lists.ParseTime(text, time.UTC)
+		at, err := dates.ParseRange(text, time.UTC)
 		if err == nil && at.Earliest.After(time.Now()) {
 			return fmt.Errorf("%s is in the future", text)
 		}

@@ -46,7 +46,7 @@ func importIgnored(t *testing.T, addr, list, flags string) (importer.IgnoredOptO
 	}](t, got.Stdout)
 
 	want := cli.ExitDone
-	if out.Ignored != (importer.IgnoredOptOuts{}) {
+	if out.Ignored != (importer.IgnoredOptOuts{}) && !strings.Contains(flags, "--old-opt-outs") {
 		want = cli.ExitFailed
 	}
 	if got.Code != want {
@@ -105,7 +105,9 @@ func TestSecondOptOutIsReported(t *testing.T) {
 
 			resubscribe(t, addr, permission, "anna@example.com")
 			wantIgnored(t, addr, list, tt.flags+" --dry-run", 1, 3)
-			wantIgnored(t, addr, list, tt.flags+" --old-opt-outs", 0, 0)
+			if got, _ := importIgnored(t, addr, list, tt.flags+" --old-opt-outs"); got.Allowed != 1 {
+				t.Errorf("ignored_opt_outs with --old-opt-outs = %+v, want 1 allowed", got)
+			}
 			stderr := wantIgnored(t, addr, list, tt.flags, 1, 3)
 			if !strings.Contains(stderr, tt.advised) {
 				t.Errorf("import printed %q, want the advice %s", stderr, tt.advised)

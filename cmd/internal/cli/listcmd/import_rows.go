@@ -65,17 +65,15 @@ func (out *ImportOutput) lostOptOuts() error {
 func (i *importRun) ignoredOptOuts() error {
 	out := &i.out
 	var causes []error
-	if out.MissedPhones > 0 && !i.flags.options.IgnoreBought {
-		causes = append(causes, fmt.Errorf("opt-out not recorded for the phone number in %s "+
-			"(first at %s): %w", wording.CountOf(out.MissedPhones, "row"), out.firstMissedPhone,
-			withMissingFlag(out.missedPhone)))
+	if i.flags.options.MayUsePhones() {
+		causes = append(causes, i.missedPhones())
 	}
 	if out.StillRetracted > 0 {
 		causes = append(causes, fmt.Errorf("the opt-out in %s stays retracted: run the command "+
 			"shown for each real opt-out, and remove the other rows",
 			wording.CountOf(out.StillRetracted, "row")))
 	}
-	if found := out.IgnoredOptOuts; found != nil {
+	if found := out.IgnoredOptOuts; found != nil && !i.flags.oldOptOuts {
 		causes = append(causes, fmt.Errorf("the undated opt-out in %s has no effect, and may be "+
 			"new: add its time, or add --old-opt-outs if the list is a full export",
 			wording.CountOf(found.Allowed+found.Unchecked, "row")))
@@ -89,6 +87,17 @@ func (i *importRun) ignoredOptOuts() error {
 			wording.CountOf(out.Superseded, "row")))
 	}
 	return errors.Join(causes...)
+}
+
+// missedPhones returns an error if an opt-out also applies to a phone number that can't be read.
+func (i *importRun) missedPhones() error {
+	out := &i.out
+	if out.MissedPhones == 0 || i.flags.options.IgnoreBought {
+		return nil
+	}
+	return fmt.Errorf("opt-out not recorded for the phone number in %s (first at %s): %w",
+		wording.CountOf(out.MissedPhones, "row"), out.firstMissedPhone,
+		withMissingFlag(out.missedPhone))
 }
 
 // rejectOutput describes a rejected row.
@@ -136,6 +145,7 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 	summary, failed := importer.Import(ctx, server, i.list, importer.Options{
 		Tenant:       i.cli.NamedTenant(),
 		ValidateOnly: dryRun,
+		OldOptOuts:   i.flags.oldOptOuts,
 		Interrupted: func(error) {
 			i.progress.Messagef("consentd: connection lost, resuming at row %d. Rows that were "+
 				"written just before count as unchanged", out.Rows+1)
@@ -157,6 +167,9 @@ func (i *importRun) run(ctx context.Context, server *client.Client) error {
 		i.cli.Messagef("warning: %s without a sale date. A policy with customer_for won't treat "+
 			"these people as existing customers until you record last_sale",
 			wording.CountOf(out.WithoutSaleDay, "row"))
+	}
+	if err := i.missedPhones(); err != nil && !i.flags.options.MayUsePhones() {
+		i.cli.Messagef("warning: %v", err)
 	}
 	out.Questions.addNotes(i.list, i.flags.answers)
 	i.warnIgnoredOptOuts(ctx, server)
@@ -314,6 +327,9 @@ func (i *importRun) warnIgnoredOptOuts(ctx context.Context, server *client.Clien
 		return
 	}
 	i.out.IgnoredOptOuts = found
+	if i.flags.oldOptOuts {
+		return
+	}
 
 	first := fmt.Sprintf(" (first at %s:%d)", cli.OneLine(found.File), found.Line)
 	if found.Allowed > 0 {
@@ -450,7 +466,7 @@ func (i *importRun) printRecorded(w io.Writer, would string) {
 	if len(out.OtherChannels) > 0 {
 		fmt.Fprintf(w, "other channels:\t%s\n", otherChannelsText(out.OtherChannels))
 	}
-	if i.withoutEvent > 0 && !i.flags.options.IsBought() {
+	if i.withoutEvent > 0 && !i.flags.options.IsBought() && len(i.list.Unread()) == 0 {
 		fmt.Fprintf(w, "unanswered:\t%s with neither a consent nor an opt-out\n",
 			wording.CountOf(i.withoutEvent, "row"))
 	}
@@ -607,7 +623,8 @@ func (i *importRun) addRejected(summary *importer.Summary, row *importer.Row) {
 // row if part of it was skipped.
 func (i *importRun) addUsable(summary *importer.Summary, row *importer.Row) {
 	i.proofGaps.add(row.Events)
-	if !i.flags.oldOptOuts {
+	// A full export repeats its opt-outs on purpose, so only the JSON has their count.
+	if !i.flags.oldOptOuts || i.cli.Format != cli.FormatTable {
 		i.replays.Add(row)
 	}
 	for _, text := range i.cli.RetractionWarnings(row.Events, row.StillRetracted) {

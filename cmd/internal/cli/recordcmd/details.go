@@ -9,13 +9,12 @@ import (
 	"strconv"
 	"strings"
 
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
-	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/internal/lib/dates"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // detail is a key=value argument that sets a rarely used event field. The key is the field's name.
@@ -170,7 +169,9 @@ func (f *recordFlags) parseDetail(
 	case key == "country":
 		parsed = strings.ToUpper(value)
 	default:
-		parsed, err = lists.ParseDate(value)
+		if parsed, err = dates.ParseDay(value); err != nil {
+			err = fmt.Errorf("invalid date %q: use YYYY-MM-DD or DD.MM.YYYY", value)
+		}
 	}
 	if err != nil {
 		return protoreflect.Value{}, err

@@ -9,14 +9,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/test/clitest"
+	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-
-	"github.com/consentd/consentd/cmd/internal/cli"
-	"github.com/consentd/consentd/internal/test/clitest"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // TestChangesOfWithdrawal checks the decision changes reported for --all and --consents-only, in
@@ -266,7 +265,7 @@ func TestWithdrawalBeforeConsent(t *testing.T) {
 	clitest.Must(t, addr, append(append(grant, clitest.ProofArgs...), "--at",
 		"2026-07-10T09:00:00Z")...)
 	got := clitest.Ask(t, addr, "record", "withdraw", "anna@example.com", "--all", "--at",
-		"2026-07-09")
+		"2026-07-09", "--timezone", "UTC")
 	if !strings.HasPrefix(got.Stdout, "SUPERSEDED") ||
 		!strings.Contains(got.Stderr, "still applies") ||
 		!strings.Contains(got.Stderr, "If the opt-out is more recent, record it again") {

@@ -114,11 +114,7 @@ func jsonValues(in io.Reader) (*textfile.Values, error) {
 		return nil, errors.New("unsupported file format: save the lines as uncompressed UTF-8")
 	}
 
-	text, err := textfile.NewLines(&file, textfile.UTF8, false)
-	if err != nil {
-		return nil, err
-	}
-	return textfile.NewValues(text, false), nil
+	return textfile.NewValues(textfile.NewLines(&file, textfile.UTF8, false), false), nil
 }
 
 // parseEventLine returns the id and the event that a line identifies. It ignores the other fields,

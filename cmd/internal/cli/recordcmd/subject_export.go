@@ -17,7 +17,8 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli/tableflags"
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
 	"github.com/consentd/consentd/internal/lib/wording"
-	"github.com/consentd/consentd/lists"
+	"github.com/consentd/consentd/internal/table"
+	"github.com/consentd/consentd/internal/table/rowerr"
 	"github.com/spf13/cobra"
 )
 
@@ -39,17 +40,14 @@ type exportFlags struct {
 	zone     timeflag.Timezone
 
 	ids     []string // paths from --ids
-	options lists.Options
+	options table.Options
 	skip    int
 }
 
 func newSubjectExportCommand(c *cli.Context) *cobra.Command {
 	f := &exportFlags{
 		language: "en",
-		options: lists.Options{
-			Format:         lists.CSV,
-			SubjectsOnly:   true,
-			Unmarked:       true,
+		options: table.Options{
 			Stdin:          c.Stdin,
 			LiteralAliases: true, // an export discloses the records of the aliases
 		},
@@ -100,9 +98,10 @@ of JSON per person.`,
 	flags.Func("timezone", "time `zone` of the HTML export, such as Europe/Berlin (default: UTC)",
 		f.zone.Set)
 	flags.StringArrayVar(&f.ids, "ids", nil, idsUsage)
-	flags.StringVar(&f.options.Column, "column", "", "id column of the CSV file")
+	flags.StringVar(&f.options.Column, "column", "",
+		"id `COLUMN` of --ids; required if it has several")
 	tableflags.AddEncoding(flags, &f.options.Encoding)
-	flags.StringArrayVar(&f.options.FurtherColumns, "also-column", nil,
+	flags.StringArrayVar(&f.options.Aliases, "also-column", nil,
 		"CSV `COLUMN` with aliases (other ids of the same person); repeatable")
 	flags.StringVar(&f.options.Country, "country", "",
 		"default country for phone numbers in --also-column, such as DE")
@@ -117,7 +116,7 @@ func (f *exportFlags) check(cmd *cobra.Command, args []string) error {
 	case !slices.Contains(people.Languages(), f.language):
 		return cli.UsageErrorf("invalid --language %q: choose %s", f.language,
 			strings.Join(people.Languages(), " or "))
-	case len(f.ids) == 0 && (len(f.options.FurtherColumns)+f.skip > 0 || f.options.Column != ""):
+	case len(f.ids) == 0 && (len(f.options.Aliases)+f.skip > 0 || f.options.Column != ""):
 		return cli.UsageErrorf("--column, --also-column and --skip require --ids")
 	case len(f.ids) == 0:
 		if err := oneSubject(cmd, args); err != nil {
@@ -177,11 +176,12 @@ func exportPerson(ctx context.Context, c *cli.Context, f *exportFlags, ids []str
 
 // exportPeople writes one document per person in a list. Invalid rows are reported and skipped.
 func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
-	list, err := lists.Open(f.ids, f.options)
+	list, err := table.Open(f.ids, f.options)
 	if err != nil {
-		return err
+		return adviseColumn(err)
 	}
 	defer list.Close() //nolint:errcheck // read-only
+	tableflags.ReportWarnings(c, list.Notices())
 	c.ReportUnusedIDs(list.UnusedIDColumns())
 
 	server, err := c.Connect(ctx)
@@ -250,14 +250,14 @@ func exportPeople(ctx context.Context, c *cli.Context, f *exportFlags) error {
 
 // exportRow is an input row and the read progress at that row.
 type exportRow struct {
-	lists.Row
+	table.Row
 	listErr     error // fatal read error
 	done, total int64
 }
 
 // exportRows yields the list's rows with their ids, starting at row index skip. An invalid row has
 // no ids.
-func exportRows(list *lists.Reader, skip int) iter.Seq2[exportRow, []string] {
+func exportRows(list *table.Reader, skip int) iter.Seq2[exportRow, []string] {
 	return func(yield func(exportRow, []string) bool) {
 		for n := 0; ; n++ {
 			row, err := list.Next()
@@ -283,4 +283,12 @@ func exportRows(list *lists.Reader, skip int) iter.Seq2[exportRow, []string] {
 			}
 		}
 	}
+}
+
+// adviseColumn adds the remedy to the error for a table with several columns.
+func adviseColumn(err error) error {
+	if why, found := errors.AsType[*rowerr.Error](err); found && why.Missing() == rowerr.OptionColumn {
+		return fmt.Errorf("%w: rerun the command with --column NAME, or the column's position", err)
+	}
+	return err
 }

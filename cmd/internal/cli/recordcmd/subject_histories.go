@@ -18,8 +18,8 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/lib/wording"
-	"github.com/consentd/consentd/lists"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"github.com/consentd/consentd/internal/table"
+	"github.com/consentd/consentd/internal/table/idcell"
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 )
@@ -133,21 +133,18 @@ func (n *listingCounts) report(c *cli.Context) {
 	}
 }
 
-// unnamedColumn is the name that package lists gives the column of a file without a header.
-const unnamedColumn = "subject"
-
 // isPlaceholder reports whether an id stands for a missing value, such as "null". Lists reject such
 // ids, but the server accepts the opt-outs that a bug writes under them.
 func isPlaceholder(id string) bool {
-	optOut := &consentv1.Event{Subject: id, Kind: consentv1.EventKind_EVENT_KIND_SUPPRESSED}
 	_, isAccepted := subjectid.Normalize(id, false)
-	return isAccepted && lists.CheckOptOut(optOut) != nil && !subjectid.IsRounded(id)
+	return isAccepted && idcell.ProblemOfValue(strings.TrimSpace(id)) != "" &&
+		!idcell.HasAddress(id) && !subjectid.IsRounded(id)
 }
 
 // idList collects the distinct ids in the files of --ids, one column after the other.
 type idList struct {
 	cli      *cli.Context
-	columns  []string // a single "" lets the reader choose the column
+	columns  []string // a single "" stands for the only column
 	encoding string
 
 	ids      []listedID
@@ -203,44 +200,28 @@ func (f *historyFlags) readIDs(c *cli.Context) (*idList, error) {
 
 // readColumn adds the ids in one column of the files.
 func (l *idList) readColumn(paths []string, column string, stdin io.Reader) error {
-	// Row.Duplicate ignores the case of addresses, which some tenants distinguish.
-	list, err := lists.Open(paths, lists.Options{
-		Format:       lists.CSV,
-		SubjectsOnly: true,
-		Unmarked:     true,
-		Stdin:        stdin,
-		Column:       column,
-		Encoding:     l.encoding,
-	})
+	list, err := table.Open(paths, table.Options{Stdin: stdin, Column: column, Encoding: l.encoding})
 	if err != nil {
-		return err
+		return adviseColumn(err)
 	}
 	defer list.Close() //nolint:errcheck // read-only
 
 	// The header of a single column may be an id, such as "user". A real header has no events.
-	for _, schema := range list.Schemas() {
-		if column == "" && len(schema.Unused) == 1 && schema.Unused[0] != unnamedColumn {
-			l.add(listedID{id: schema.Unused[0], file: schema.File, line: 1, mayBeHeader: true})
+	for _, f := range list.Files {
+		if column == "" && len(f.Head) == 1 && !f.NoHeader {
+			l.add(listedID{id: f.Head[0], file: f.FullName(), line: f.StartLine, mayBeHeader: true})
 		}
 	}
 
-	file := ""
 	for row := range exportRows(list, 0) {
 		if row.listErr != nil {
 			return row.listErr
 		}
-
-		followsTitle := row.File != file && row.Line > 2 && len(list.Header()) == 1
-		if followsTitle {
-			l.cli.Messagef("%s:%d: warning: earlier lines were read as a title: move any ids "+
-				"among them to the end", row.File, row.Line)
-		}
-		file = row.File
 		l.addRow(row.Row)
 	}
 
 	if column == l.columns[0] { // the warnings are the same for every column
-		tableflags.ReportWarnings(l.cli, list)
+		tableflags.ReportWarnings(l.cli, append(list.Notices(), list.Warnings()...))
 	}
 	for _, name := range list.UnusedIDColumns() {
 		l.unusedBy[name]++
@@ -249,7 +230,7 @@ func (l *idList) readColumn(paths []string, column string, stdin io.Reader) erro
 }
 
 // addRow adds a row's id, or reports the row as invalid.
-func (l *idList) addRow(row lists.Row) {
+func (l *idList) addRow(row table.Row) {
 	// A customer may have no address, so one id in any of the columns is enough.
 	if strings.TrimSpace(row.Subject) == "" {
 		l.emptyCells[row.Number]++

@@ -8,11 +8,10 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"google.golang.org/grpc/codes"
-
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc/codes"
 )
 
 // TestListHistories lists more ids than one buffer holds, in an order of the user's choice.
@@ -147,12 +146,12 @@ func TestListHistoriesWithInvalidRow(t *testing.T) {
 	}
 
 	onlyHeader := clitest.WriteFile(t, "ids.csv", "name,email\n")
-	got = clitest.Ask(t, s.addr, "subject", "history", "--ids", onlyHeader)
+	got = clitest.Ask(t, s.addr, "subject", "history", "--ids", onlyHeader, "--column", "email")
 	wantResult(t, got, cli.ExitFailed, "no ids found")
 
 	titled := clitest.WriteFile(t, "ids.txt", "test user\nno user\nanna@example.com\n")
 	got = clitest.Ask(t, s.addr, "subject", "history", "--ids", titled)
-	wantResult(t, got, cli.ExitDone, "ids.txt:3: warning: earlier lines were read as a title")
+	wantResult(t, got, cli.ExitDone, "skipped the text above the header in line 2 of ids.txt")
 
 	unknown := clitest.WriteFile(t, "ids.txt", "nobody\n")
 	got = clitest.Ask(t, s.addr, "subject", "history", "--ids", unknown)

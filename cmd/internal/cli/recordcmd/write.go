@@ -1,6 +1,7 @@
 package recordcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -79,6 +80,12 @@ func writeAll(
 		Compared:     flags.unlinks,
 		WaitFor:      flags.waitFor(),
 	}
+	request, ambiguity := resolveDate(ctx, c, flags, request)
+	if request == nil {
+		return c.DescribePermissionError(ctx, ambiguity, event.GetScope().GetPermissions()...)
+	}
+	w.events = request.GetEvents()
+
 	err = callWrite(ctx, c, flags, func(ctx context.Context, server *cli.Connection) (err error) {
 		if w.erases() {
 			w.reply, w.receipts, err = timeflag.PeopleOf(c, server).Erase(ctx, request)
@@ -95,7 +102,8 @@ func writeAll(
 	if err := answerdiff.RequireAllChecks(w.reply.GetComparison()); err != nil && flags.dryRun {
 		return err
 	}
-	return reportWrite(ctx, c, w)
+	err = reportWrite(ctx, c, w)
+	return cmp.Or(ambiguity, err)
 }
 
 // reportInterpretation prints how the event's time and country were interpreted.

@@ -5,12 +5,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
-	"github.com/spf13/cobra"
-
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/sidecarcmd"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/google/go-cmp/cmp"
+	"github.com/spf13/cobra"
 )
 
 func TestMain(m *testing.M) { clitest.Main(m, Main, Run) }
@@ -164,6 +163,7 @@ func TestSettingsRefused(t *testing.T) {
 		env        []string
 		want       string
 	}{
+		{"two documents", "---\naddr: x:1\n---\ntenant: shop\n", nil, "a second document"},
 		{"a misspelt key", "adr: x:1\n", nil, `unknown setting "adr"`},
 		{"a nested key", "serve:\n  listen: x:1\n", nil, `unknown setting "serve.listen"`},
 		{"an empty mapping", "addr: {}\n", nil, "got a mapping"},

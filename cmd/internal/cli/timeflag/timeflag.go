@@ -11,8 +11,8 @@ import (
 
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/cmd/internal/cli"
+	"github.com/consentd/consentd/internal/lib/dates"
 	"github.com/consentd/consentd/internal/rules/event"
-	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/spf13/pflag"
 )
@@ -20,9 +20,9 @@ import (
 // Instant is a validated time flag. It is resolved later, because --timezone may follow it.
 type Instant struct{ text string }
 
-// Set accepts the formats of lists.ParseTime, so that flags and lists interpret times alike.
+// Set accepts the formats of dates.ParseRange, so that flags and lists interpret times alike.
 func (i *Instant) Set(text string) error {
-	_, err := lists.ParseTime(text, time.UTC)
+	_, err := dates.ParseRange(text, time.UTC)
 	if err == nil {
 		i.text = strings.TrimSpace(text)
 	}
@@ -86,13 +86,13 @@ const (
 
 // LacksZone reports whether a flag has a time of day, but neither it nor --timezone has a zone.
 func (r *TimeParser) LacksZone(i Instant) bool {
-	t, err := lists.ParseTime(i.text, nil)
+	t, err := dates.ParseRange(i.text, nil)
 	return err == nil && !t.HasZone && !t.IsDate && r.zone.Location == nil
 }
 
 // AssumesUTC reports whether a flag is a date or a time, and neither it nor --timezone has a zone.
 func (r *TimeParser) AssumesUTC(i Instant) bool {
-	t, err := lists.ParseTime(i.text, nil)
+	t, err := dates.ParseRange(i.text, nil)
 	return err == nil && !t.HasZone && r.zone.Location == nil
 }
 
@@ -106,8 +106,19 @@ func (r *TimeParser) RequireZone(at Instant) error {
 		"--timezone Europe/Berlin or --timezone UTC", cli.Quoted(at.text))
 }
 
-// lastZone is the zone in which a time of day occurs last.
-var lastZone = time.FixedZone("UTC-12", -12*60*60)
+// The zones in which a time of day occurs first and last.
+var (
+	firstZone = time.FixedZone("UTC+14", 14*60*60)
+	lastZone  = time.FixedZone("UTC-12", -12*60*60)
+)
+
+// Anywhere returns the earliest and the latest instant that a date without a zone can mean. isDate
+// is false for any other value.
+func (r *TimeParser) Anywhere(i Instant) (earliest, latest time.Time, isDate bool) {
+	first, _ := dates.ParseRange(i.text, firstZone)
+	last, _ := dates.ParseRange(i.text, lastZone)
+	return first.Earliest, last.Latest, first.IsDate && r.AssumesUTC(i)
+}
 
 // Parse resolves a flag that is set. name is the flag or key, as shown before the value in
 // messages. Without a zone, a time is in UTC, except that LatestTime takes the latest reading of a
@@ -119,16 +130,16 @@ func (r *TimeParser) Parse(name string, i Instant, rounding timeRounding) time.T
 		r.isZoneUnused = true
 	}
 
-	t, _ := lists.ParseTime(i.text, zone) // validated by Set
+	t, _ := dates.ParseRange(i.text, zone) // validated by Set
 	at := t.Earliest
 	switch rounding {
 	case LatestTime:
-		at = t.Latest
+		at = t.OptOut
 	case StartTime:
 		at = t.Start
 	}
 	if !t.HasZone {
-		r.note(name+cli.Quoted(i.text), at, t.IsDate, rounding)
+		r.note(name+cli.Quoted(i.text), at, t.IsDate || t.OptOut.After(t.Latest), rounding)
 	}
 	return at.UTC()
 }
@@ -160,33 +171,29 @@ func ReplacementNote(at time.Time) string {
 	return ""
 }
 
-// SetRowTimes sets the default timestamp and time zone for rows.
-func (r *TimeParser) SetRowTimes(o *lists.Options, at Instant) {
-	o.Zone, r.notes = r.zone.Location, nil
+// RowTimes returns the default time and time zone for rows. Each is zero if its flag isn't set.
+func (r *TimeParser) RowTimes(at Instant) (dates.Range, *time.Location) {
+	r.notes = nil
 	if at.IsZero() {
-		return
+		return dates.Range{}, r.zone.Location
 	}
-	t, _ := lists.ParseTime(at.text, o.Zone) // validated by Set
-	o.At, o.AtLatest = t.Earliest, t.Latest
+	t, _ := dates.ParseRange(at.text, r.zone.Location) // validated by Set
 	if !t.HasZone {
 		r.note("--at "+cli.Quoted(at.text), t.Earliest, false, EarliestTime)
 		if t.IsDate {
 			r.notes[0] += `, and for an opt-out the end of that day`
 		}
 	}
+	return t, r.zone.Location
 }
 
-// PostponeOptOuts gives the rows' opt-outs the latest time that --at can mean in any zone. Call it
-// after SetRowTimes.
-func (r *TimeParser) PostponeOptOuts(o *lists.Options, at Instant) {
-	if !r.AssumesUTC(at) {
-		return
-	}
-
-	t, _ := lists.ParseTime(at.text, lastZone) // validated by Set
-	o.AtLatest = t.Latest
+// LatestAnywhere returns the latest time that --at can mean in any zone, for the opt-outs of rows.
+// Call it after RowTimes, if AssumesUTC is true.
+func (r *TimeParser) LatestAnywhere(at Instant) time.Time {
+	t, _ := dates.ParseRange(at.text, lastZone) // validated by Set
 	r.notes, r.isZoneUnused = nil, true
 	r.note("for an opt-out, --at "+cli.Quoted(at.text), t.Latest, false, EarliestTime)
+	return t.Latest
 }
 
 // Report prints how any times without a zone were interpreted.
