@@ -164,7 +164,8 @@ func isPersonalID(name string) bool {
 }
 
 func namesIDsOrPeople(name string) bool {
-	return colname.NamesIDs(name) || namesOwner.MatchString(colname.Fold(name)) || namesOtherPerson(name)
+	return colname.NamesIDs(name) || namesOwner.MatchString(colname.Fold(name)) ||
+		namesOtherPerson(name)
 }
 
 func isWordOrTime(cell string) bool {
@@ -182,14 +183,15 @@ func mayNameIDs(name string) bool {
 	if colname.IndexName.MatchString(strings.TrimSpace(name)) {
 		return false
 	}
-	return roleOfName(name) == roleUnclear || colname.NamesIDs(name) || namesOwner.MatchString(colname.Fold(name))
+	return roleOfName(name) == roleUnclear || colname.NamesIDs(name) ||
+		namesOwner.MatchString(colname.Fold(name))
 }
 
 var (
-	namesOwner = regexp.MustCompile(`^(?:` + colname.IdOwners + `)`)
+	namesOwner = regexp.MustCompile(`^(?:` + colname.IDOwners + `)`)
 	// ownedID matches normalized column names that say whose id they hold, such as ga_client_id and
 	// fullVisitorId.
-	ownedID = regexp.MustCompile(`(?:` + colname.IdOwners + `)u*id$`)
+	ownedID = regexp.MustCompile(`(?:` + colname.IDOwners + `)u*id$`)
 )
 
 // otherReading returns the other column that a numeric Options.Column could mean: "2" can be a
@@ -230,7 +232,8 @@ func (f *file) fieldsRival(subjects *table.IDColumn, sample []textfile.Record) (
 
 // hasCell reports whether any row has a matching cell in column c.
 func hasCell(rows []textfile.Record, c column, matches func(string) bool) bool {
-	return slices.ContainsFunc(rows, func(r textfile.Record) bool { return matches(table.CellOf(r, c)) })
+	return slices.ContainsFunc(rows,
+		func(r textfile.Record) bool { return matches(table.CellOf(r, c)) })
 }
 
 // ids extracts the possible ids from a trimmed cell, in the form that the server stores.
@@ -240,7 +243,8 @@ func (r idCandidate) ids(cell, country string) []string {
 	case r.isFields && (idcell.IsPlainID(cell) || strings.HasPrefix(cell, "+")):
 		return nil
 	case r.isFields:
-		found = slices.DeleteFunc(strings.FieldsFunc(cell, idcell.SeparatesFields), func(field string) bool {
+		fields := strings.FieldsFunc(cell, idcell.SeparatesFields)
+		found = slices.DeleteFunc(fields, func(field string) bool {
 			return field == cell || idcell.IsPlainAddress(field)
 		})
 	case idcell.IsPlainID(cell):

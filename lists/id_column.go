@@ -222,7 +222,8 @@ func (s *columnSurvey) addHeader(f *file) {
 // addRow queues a row's ids for lookup, and flushes any queue that is full.
 func (s *columnSurvey) addRow(ctx context.Context, row *Row, country string) error {
 	subject := subjectid.Restored(row.Subject)
-	if isUnusable := idcell.CheckSubject(subject) != nil || errors.Is(row.Err, idcell.ErrDamagedID); isUnusable {
+	isUnusable := idcell.CheckSubject(subject) != nil || errors.Is(row.Err, idcell.ErrDamagedID)
+	if isUnusable {
 		return nil
 	}
 	if s.known == 0 {

@@ -323,7 +323,8 @@ func (o *Options) roleGiven(name string) (role columnRole, given bool) {
 
 	isAlias := slices.ContainsFunc(o.FurtherColumns, func(further string) bool {
 		at := table.ParsePosition(further)
-		return colname.Fold(further) == colname.Fold(name) || (at != noColumn && name == table.PositionName(at))
+		return colname.Fold(further) == colname.Fold(name) ||
+			(at != noColumn && name == table.PositionName(at))
 	})
 	if isAlias && roleOfName(name) == roleUnclear {
 		return roleOther, true

@@ -218,7 +218,8 @@ func (f *file) nameInAnswers() string {
 
 // isCalled reports whether name matches the file's name, path or sheet name.
 func (f *file) isCalled(name string) bool {
-	return slices.ContainsFunc([]string{f.SheetName(), f.Name, f.Folder + f.Name}, colname.Equal(name))
+	return slices.ContainsFunc([]string{f.SheetName(), f.Name, f.Folder + f.Name},
+		colname.Equal(name))
 }
 
 // limitAllRows validates the names in Options.ListRows and Options.ColumnMeanings. If there are
@@ -230,7 +231,7 @@ func (r *Reader) limitAllRows() error {
 		}
 	}
 	for name := range r.options.ColumnMeanings {
-		if !slices.ContainsFunc(r.parts.Header, func(other string) bool { return colname.Fold(other) == colname.Fold(name) }) {
+		if len(table.IndexesOf(r.parts.Header, name, colname.Fold)) == 0 {
 			return fmt.Errorf("column %s not found (available: %s)",
 				rowerr.Quote(name), rowerr.QuoteAll(r.parts.Header))
 		}

@@ -186,7 +186,8 @@ func statusOfTitle(title string) status {
 func statusOfGroup(title string) status {
 	found := statusOfTitle(title)
 	p := words().parse(title)
-	isNumbered := len(strings.Fields(title)) == 1 && idcell.IsDigit(title[len(title)-1]) || // "Sheet1"
+	isNumbered := len(strings.Fields(title)) == 1 &&
+		idcell.IsDigit(title[len(title)-1]) || // "Sheet1"
 		isCode(title) // "1b"
 	if found == statusMissing && p.unknown > 0 && !isNumbered {
 		return statusUnknown
@@ -227,7 +228,8 @@ var zeroDays = []string{
 // looksLikeTime reports whether a cell consists of digits and the separators of times.
 func looksLikeTime(cell string) bool {
 	const fewest = 6
-	return len(cell) >= fewest && idcell.IsDigit(cell[0]) && strings.Trim(cell, "0123456789-/.: TZ+") == ""
+	return len(cell) >= fewest && idcell.IsDigit(cell[0]) &&
+		strings.Trim(cell, "0123456789-/.: TZ+") == ""
 }
 
 // addressPattern matches an email address with an optional prefix such as "mailto:". It includes

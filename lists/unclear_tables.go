@@ -117,7 +117,8 @@ func (s *inferredSchema) hintOf(o *Options, at column, name string) ColumnHint {
 		c.name.has(untilWord) && c.name.isOnly(untilWord|dateWord|activeWord),
 		role == roleMethod && c.hasInvalidMethod():
 		return HintLimit
-	case namesOptOut && !c.name.has(notWord) && strings.Contains(colname.Fold(name), colname.Fold(purpose)):
+	case namesOptOut && !c.name.has(notWord) &&
+		strings.Contains(colname.Fold(name), colname.Fold(purpose)):
 		return HintOwnOptOut
 	case namesOptOut:
 		return HintPossibleOptOut

@@ -13,6 +13,7 @@ import (
 // Column is the index of a column, or noColumn if the file doesn't have it.
 type Column int
 
+// NoColumn stands for a column that a table lacks.
 const NoColumn Column = -1
 
 // Cell returns the column's cell without surrounding space.

@@ -37,7 +37,8 @@ func hasBarColumns(lines []textfile.Line) bool {
 
 		prefix, rest, hasBar := strings.Cut(text, idcell.Bar)
 		isShared := prefixes[prefix] > 1 || len(lines) == 1
-		isIssuer := idcell.KnownIssuer.MatchString(prefix) || isShared && !strings.Contains(rest, idcell.Bar)
+		isIssuer := idcell.KnownIssuer.MatchString(prefix) ||
+			isShared && !strings.Contains(rest, idcell.Bar)
 		if hasBar && (!isIssuer || !idcell.PrefixedID.MatchString(text)) {
 			rows++
 		}
@@ -149,7 +150,8 @@ func SoleIDColumn(header []string) Column {
 // "y" and "z". It is false for well-known column names such as uid.
 func beginsWithLookalike(rows []textfile.Record) bool {
 	first := soleCell(rows[0])
-	isKnown := colname.IDName.MatchString(colname.Fold(first)) || colname.IsSubject(first) && colname.NamesContacts(first)
+	isKnown := colname.IDName.MatchString(colname.Fold(first)) ||
+		colname.IsSubject(first) && colname.NamesContacts(first)
 	if isKnown || !colname.NamesIDs(first) {
 		return false
 	}
@@ -181,14 +183,15 @@ func namesFirstID(name string, rows []textfile.Record) bool {
 
 func soleCell(r textfile.Record) string { return strings.TrimSpace(strings.Join(r.Cells, "")) }
 
-// idShape is the length and character classes of a string.
-type idShape struct {
+// Shape is the length and character classes of a string.
+type Shape struct {
 	length                                 int
 	hasLower, hasUpper, HasDigit, hasOther bool
 }
 
-func ShapeOf(text string) idShape {
-	return idShape{
+// ShapeOf returns the shape of a text.
+func ShapeOf(text string) Shape {
+	return Shape{
 		length:   len(text),
 		hasLower: strings.ContainsFunc(text, unicode.IsLower),
 		hasUpper: strings.ContainsFunc(text, unicode.IsUpper),

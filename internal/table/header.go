@@ -146,6 +146,7 @@ func singleColumnHeader(o *Options, rows []textfile.Record, firstData int) heade
 	return headerCandidate{row: rows[0], isData: mayLackHeader}
 }
 
+// RowHoldsContact reports whether a row has an email address or a phone number.
 func RowHoldsContact(r textfile.Record) bool {
 	return slices.ContainsFunc(r.Cells, idcell.HoldsContact)
 }

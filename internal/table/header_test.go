@@ -94,7 +94,8 @@ func TestSeparatorsRoundTrip(t *testing.T) {
 	testrapid.Check(t, func(rt *rapid.T) {
 		var o Options
 		o.Column, o.NoHeader = "1", true
-		o.Separator = rapid.SampledFrom([]string{"::", " : ", textfile.Whitespace}).Draw(rt, "separator")
+		separators := []string{"::", " : ", textfile.Whitespace}
+		o.Separator = rapid.SampledFrom(separators).Draw(rt, "separator")
 		cells := []string{"u1", cell.Draw(rt, "second"), cell.Draw(rt, "third"), "end"}
 
 		var text strings.Builder

@@ -40,8 +40,8 @@ func Join(files []*File) (*Parts, error) {
 	return p, nil
 }
 
-// AddColumns adds the new ones of a file's columns to Header, and returns each column's index in it.
-// Duplicate names within a file remain separate columns.
+// AddColumns adds the new ones of a file's columns to Header, and returns each column's index in
+// it. Duplicate names within a file remain separate columns.
 func (p *Parts) AddColumns(header []string) []int {
 	keyOf := func(name string) string { return strings.ToLower(strings.TrimSpace(name)) }
 	free := map[string][]int{}

@@ -65,7 +65,8 @@ func TestUnreadFileFails(t *testing.T) {
 }
 
 func TestSkippedTextIsNamed(t *testing.T) {
-	r := openList(t, byID, writeFolder(t, "a.csv", "Export of May\nid\n1\n", "README.txt", "An export\n"))
+	r := openList(t, byID,
+		writeFolder(t, "a.csv", "Export of May\nid\n1\n", "README.txt", "An export\n"))
 	hasText(t, "notices", r.Notices(), "skipped README.txt")
 	hasText(t, "notices", r.Notices(), "above the header in line 2 of a.csv")
 

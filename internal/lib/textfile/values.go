@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
@@ -30,7 +31,7 @@ func ValueText(value gjson.Result) string {
 
 // Values streams the values of a JSON array, or a sequence of top-level JSON values.
 type Values struct {
-	json    *json.Decoder
+	json    *jsontext.Decoder
 	in      *tokenReader
 	isArray bool
 }
@@ -38,25 +39,39 @@ type Values struct {
 // NewValues returns a reader for the JSON values in text.
 func NewValues(text *Lines, isArray bool) *Values {
 	in := &tokenReader{in: text.in}
-	return &Values{json: json.NewDecoder(in), in: in, isArray: isArray}
+	return &Values{json: newDecoder(in), in: in, isArray: isArray}
 }
 
-// Next returns the next value and its line, and io.EOF after the last.
+// newDecoder returns a decoder that leaves duplicate keys and lone surrogates to the caller, for
+// which they invalidate only one row.
+func newDecoder(in io.Reader) *jsontext.Decoder {
+	return jsontext.NewDecoder(in,
+		jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
+}
+
+// hasMore reports whether the current array or object has another element.
+func (v *Values) hasMore() bool {
+	kind := v.json.PeekKind()
+	return kind != ']' && kind != '}'
+}
+
+// Next returns the next value and its line, and io.EOF after the last. The value is valid until the
+// next call.
 func (v *Values) Next() (value json.RawMessage, line int, err error) {
 	if v.isArray && v.json.InputOffset() == 0 {
 		v.in.allow(0)
-		if _, err := v.json.Token(); err != nil {
+		if _, err := v.json.ReadToken(); err != nil {
 			return nil, 0, v.wrapError(err)
 		}
 	}
 	v.in.allow(v.json.InputOffset())
-	if !v.isArray || v.json.More() {
+	if !v.isArray || v.hasMore() {
 		value, line, err = v.decode()
 		if errors.Is(err, io.EOF) && !v.isArray {
 			return nil, 0, io.EOF
 		}
-	} else if _, err = v.json.Token(); err == nil { // the end of the array
-		if _, err = v.json.Token(); errors.Is(err, io.EOF) {
+	} else if _, err = v.json.ReadToken(); err == nil { // the end of the array
+		if _, err = v.json.ReadToken(); errors.Is(err, io.EOF) {
 			return nil, 0, io.EOF
 		}
 		err = cmp.Or(err, errors.New("unexpected data after the array"))
@@ -69,10 +84,11 @@ func (v *Values) Next() (value json.RawMessage, line int, err error) {
 
 // decode returns the value that follows, and its line.
 func (v *Values) decode() (value json.RawMessage, line int, err error) {
-	if err = v.json.Decode(&value); err == nil {
-		line = v.in.lineAt(v.json.InputOffset() - int64(len(value)))
+	text, err := v.json.ReadValue()
+	if err != nil {
+		return nil, 0, err
 	}
-	return value, line, err
+	return json.RawMessage(text), v.in.lineAt(v.json.InputOffset() - int64(len(text))), nil
 }
 
 // wrapError adds the line to a syntax error.
@@ -81,8 +97,12 @@ func (v *Values) wrapError(err error) error {
 		err = io.ErrUnexpectedEOF
 	}
 
+	if syntax, isSyntax := errors.AsType[*jsontext.SyntacticError](err); isSyntax {
+		err = syntax.Err // its path would quote keys, which may be ids
+	}
+
 	// The decoder is positioned after the last valid value, just before the invalid one.
-	unread, _ := io.ReadAll(v.json.Buffered()) // reading from memory can't fail
+	unread := v.json.UnreadBuffer()
 	space := len(unread) - len(bytes.TrimLeft(unread, ", \t\r\n"))
 	return fmt.Errorf("line %d: invalid JSON (%w): export the file again",
 		v.in.lineAt(v.json.InputOffset()+int64(space)), err)
@@ -106,8 +126,8 @@ func (r *tokenReader) Read(p []byte) (int, error) {
 		return 0, ErrRowTooLong
 	}
 	n, err := r.in.Read(p[:min(int64(len(p)), r.allowed-r.read)])
-	for _, c := range p[:n] {
-		if r.read++; c == '\n' {
+	for line := range bytes.Lines(p[:n]) {
+		if r.read += int64(len(line)); line[len(line)-1] == '\n' {
 			r.lineEnds = append(r.lineEnds, r.read)
 		}
 	}
@@ -117,7 +137,7 @@ func (r *tokenReader) Read(p []byte) (int, error) {
 // lineAt returns the line number of an offset. Offsets must not decrease.
 func (r *tokenReader) lineAt(offset int64) int {
 	n, _ := slices.BinarySearch(r.lineEnds, offset+1)
-	r.lineEnds = slices.Delete(r.lineEnds, 0, n)
+	r.lineEnds = r.lineEnds[n:]
 	r.linesBefore += n
 	return r.linesBefore + 1
 }
@@ -141,18 +161,20 @@ func NewDocuments(text *Lines, name, array string) *Documents {
 // AreDocuments reports whether the input starts with an object in the format that NewDocuments
 // reads: the name field comes first, and the array field is its first non-scalar value.
 func AreDocuments(start []byte, name, array string) bool {
-	in := json.NewDecoder(bytes.NewReader(start))
-	if token, err := in.Token(); err != nil || token != json.Delim('{') {
+	in := newDecoder(bytes.NewReader(start))
+	if token, err := in.ReadToken(); err != nil || token.Kind() != '{' {
 		return false
 	}
 	for first := true; ; first = false {
-		key, err := in.Token()
-		if err != nil || first != (key == name) {
+		token, err := in.ReadToken()
+		if err != nil || token.Kind() != '"' || first != (token.String() == name) {
 			return false
 		}
-		value, err := in.Token()
-		if _, isNested := value.(json.Delim); err != nil || isNested {
-			return err == nil && key == array && value == json.Delim('[')
+		isArray := token.String() == array
+
+		value, err := in.ReadToken()
+		if kind := value.Kind(); err != nil || kind == '[' || kind == '{' {
+			return isArray && kind == '['
 		}
 	}
 }
@@ -163,13 +185,13 @@ func (d *Documents) Next() (name string, value json.RawMessage, line int, err er
 	for {
 		d.in.allow(d.json.InputOffset())
 		switch {
-		case d.inArray && d.json.More():
+		case d.inArray && d.hasMore():
 			if value, line, err = d.decode(); err == nil {
 				return d.current, value, line, nil
 			}
 		case !d.inObject:
 			err = d.openObject()
-		case !d.inArray && d.json.More():
+		case !d.inArray && d.hasMore():
 			err = d.member()
 		default:
 			err = d.closeInnermost()
@@ -187,11 +209,11 @@ func (d *Documents) Next() (name string, value json.RawMessage, line int, err er
 // openObject reads the start of the next object.
 func (d *Documents) openObject() error {
 	d.current = ""
-	token, err := d.json.Token()
+	token, err := d.json.ReadToken()
 	if err != nil {
 		return err
 	}
-	if token != json.Delim('{') {
+	if token.Kind() != '{' {
 		return errors.New("expected an object with a person's events")
 	}
 
@@ -201,7 +223,7 @@ func (d *Documents) openObject() error {
 
 // closeInnermost consumes the closing bracket of the current array or object.
 func (d *Documents) closeInnermost() error {
-	if _, err := d.json.Token(); err != nil {
+	if _, err := d.json.ReadToken(); err != nil {
 		return err
 	}
 
@@ -215,35 +237,36 @@ func (d *Documents) closeInnermost() error {
 
 // member consumes one key and its value. For the array field, it stops after the opening bracket.
 func (d *Documents) member() error {
-	key, err := d.json.Token()
+	token, err := d.json.ReadToken()
 	if err != nil {
 		return err
 	}
+	key := token.String()
 
 	// Any other value is skipped token by token, up to its closing bracket.
 	depth := 0
 	for {
 		d.in.allow(d.json.InputOffset())
-		token, err := d.json.Token()
+		token, err := d.json.ReadToken()
 		if err != nil {
 			return err
 		}
 
-		switch token {
-		case json.Delim('['), json.Delim('{'):
+		switch token.Kind() {
+		case '[', '{':
 			d.inArray = key == d.array && depth == 0
-			if d.inArray && token == json.Delim('{') {
+			if d.inArray && token.Kind() == '{' {
 				return fmt.Errorf("%q must be an array", d.array)
 			}
 			if d.inArray {
 				return nil
 			}
 			depth++
-		case json.Delim(']'), json.Delim('}'):
+		case ']', '}':
 			depth--
-		default:
-			if text, isText := token.(string); isText && key == d.name && depth == 0 {
-				d.current = text
+		case '"':
+			if key == d.name && depth == 0 {
+				d.current = token.String()
 			}
 		}
 		if depth == 0 {

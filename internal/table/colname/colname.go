@@ -24,6 +24,7 @@ var SubjectNames = []string{
 	"mail", "subject", "subjectid", "customerid", "userid", "kundennummer", "kundennr", "id",
 }
 
+// IsSubject reports whether a name is one of SubjectNames.
 func IsSubject(column string) bool {
 	return slices.ContainsFunc(SubjectNames,
 		func(name string) bool { return Fold(column) == Fold(name) })
@@ -45,12 +46,12 @@ var IDName = regexp.MustCompile(`^(?:customer|kunden?|user|` +
 var idHeader = regexp.MustCompile(`^(?:` +
 	`(?i:(?:[a-z$][a-z0-9]*[_. ]|_)*(?:ids?|uid|uuid|guid|idfa|gaid|maid|identifier|e?mail)|` +
 	`(?:[a-z]+[_. ])+(?:key|hash|number|no|nr|sha256|md5))|` +
-	`(?i:` + IdOwners + `)+(?:Id|ID|Uid|UID|Uuid|UUID|Key)|` +
+	`(?i:` + IDOwners + `)+(?:Id|ID|Uid|UID|Uuid|UUID|Key)|` +
 	`x|V1|value|_c0|_col0|column0|f0_|\?column\?)$`)
 
-// IdOwners are the prefixes allowed in camel-case id column names. Allowing arbitrary letters would
+// IDOwners are the prefixes allowed in camel-case id column names. Allowing arbitrary letters would
 // also match random ids.
-const IdOwners = `account|ad|advertising|analytics|anon|anonymous|app|auth|browser|buyer|client|` +
+const IDOwners = `account|ad|advertising|analytics|anon|anonymous|app|auth|browser|buyer|client|` +
 	`consumer|contact|cookie|crm|customer|device|distinct|external|global|guest|hashed|household|` +
 	`identity|install|installation|instance|internal|lead|login|member|mobile|partner|person|` +
 	`player|primary|profile|pseudo|recipient|session|shop|shopper|subject|subscriber|tracking|` +

@@ -41,6 +41,7 @@ func Equal(name string) func(string) bool {
 	return func(other string) bool { return strings.EqualFold(name, strings.TrimSpace(other)) }
 }
 
+// Umlauts shortens the spellings of umlauts in a lowercase text, as Fold does.
 var Umlauts = strings.NewReplacer("ae", "a", "oe", "o", "ue", "u")
 
 // Letters holds a string's letters and digits, lowercased and without accents, and its word
@@ -104,7 +105,8 @@ func (l Letters) Fold(text string) Letters {
 // changesKind reports whether appending next would switch from letters to digits, or from digits to
 // letters.
 func (l Letters) changesKind(next byte) bool {
-	return len(l.Text) > 0 && unicode.IsDigit(rune(l.Text[len(l.Text)-1])) != unicode.IsDigit(rune(next))
+	return len(l.Text) > 0 &&
+		unicode.IsDigit(rune(l.Text[len(l.Text)-1])) != unicode.IsDigit(rune(next))
 }
 
 // isCapital is unicode.IsUpper with an ASCII fast path.

@@ -89,8 +89,8 @@ func trimAddress(text string) string {
 		before = name
 	}
 	before = strings.TrimLeftFunc(before,
-		func(r rune) bool { return !IsHostLetter(r) && r != '_' && r != '+' })
-	after = strings.TrimRightFunc(after, func(r rune) bool { return !IsHostLetter(r) })
+		func(r rune) bool { return !isHostLetter(r) && r != '_' && r != '+' })
+	after = strings.TrimRightFunc(after, func(r rune) bool { return !isHostLetter(r) })
 	return before + "@" + after
 }
 
@@ -102,10 +102,10 @@ func isTruncated(address, after string) bool {
 	}
 	_, divider := utf8.DecodeRuneInString(after)
 	next, _ := utf8.DecodeRuneInString(after[divider:])
-	return IsHostLetter(next) || strings.HasPrefix(strings.TrimSpace(after), ".")
+	return isHostLetter(next) || strings.HasPrefix(strings.TrimSpace(after), ".")
 }
 
-func IsHostLetter(r rune) bool {
+func isHostLetter(r rune) bool {
 	return unicode.IsLetter(r) || unicode.IsDigit(r) || unicode.IsMark(r)
 }
 
@@ -117,7 +117,7 @@ func isValidAddress(text string) bool {
 	}
 
 	_, host, _ := strings.Cut(text, "@")
-	isOdd := func(r rune) bool { return !IsHostLetter(r) && !strings.ContainsRune(".-_", r) }
+	isOdd := func(r rune) bool { return !isHostLetter(r) && !strings.ContainsRune(".-_", r) }
 	hasEmptyLabel := host[0] == '.' || strings.Contains(host, "..")
 	return !strings.ContainsFunc(host, isOdd) && !hasEmptyLabel && isQualified(host)
 }
@@ -164,6 +164,7 @@ func alphanumericsAnd(further string) (table [256]bool) {
 	return table
 }
 
+// IsAlphanumeric reports whether c is an ASCII letter or digit.
 func IsAlphanumeric(c byte) bool {
 	return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9')
 }

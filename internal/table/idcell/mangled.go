@@ -141,7 +141,7 @@ func Fields(line string) []string {
 }
 
 // SeparatesFields reports whether c is a possible delimiter, rather than part of an id or address.
-func SeparatesFields(c rune) bool { return !IsHostLetter(c) && !strings.ContainsRune("-_.@+", c) }
+func SeparatesFields(c rune) bool { return !isHostLetter(c) && !strings.ContainsRune("-_.@+", c) }
 
 var scoreBehindBar = regexp.MustCompile(`\|-?[0-9]+\.[0-9]+(?:\||$)`)
 
@@ -259,6 +259,7 @@ func HasControlSeparator(cell string) bool {
 	return strings.ContainsFunc(strings.TrimFunc(cell, unicode.IsControl), IsControlSeparator)
 }
 
+// IsControlSeparator reports whether r is a control character other than whitespace.
 func IsControlSeparator(r rune) bool { return r < ' ' && !unicode.IsSpace(r) }
 
 // isHash reports whether text looks like a hash: MD5, SHA-1, SHA-256 or SHA-512 in hex, or SHA-256

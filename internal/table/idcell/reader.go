@@ -16,6 +16,7 @@ import (
 	"github.com/consentd/consentd/internal/table/rowerr"
 )
 
+// ErrSeveralSubjects is returned for a cell with several ids where one is needed.
 var ErrSeveralSubjects = rowerr.New(rowerr.SeveralSubjects,
 	"the row has several ids, but a consent belongs to one person: use one row per person")
 
@@ -185,4 +186,5 @@ func isPlaceholder(cell string, placeholders ...string) bool {
 	return len(cell) <= longest && slices.Contains(placeholders, strings.ToLower(cell))
 }
 
+// IsDigit reports whether c is an ASCII digit.
 func IsDigit(c byte) bool { return c >= '0' && c <= '9' }

@@ -52,8 +52,8 @@ func parseNumberFormat(code string) numberFormat {
 }
 
 // format renders a numeric cell as the user typed it. Numbers of up to 15 digits have no exponent.
-// Dates use the layout 2006-01-02 15:04:05, shortened to their precision. The precision matters, because a
-// date-only opt-out is recorded at the end of that day.
+// Dates use the layout 2006-01-02 15:04:05, shortened to their precision. The precision matters,
+// because a date-only opt-out is recorded at the end of that day.
 func (f numberFormat) format(value string, from1904 bool) string {
 	number, err := strconv.ParseFloat(value, 64)
 	if err != nil {
@@ -65,8 +65,8 @@ func (f numberFormat) format(value string, from1904 bool) string {
 		}
 	}
 	if strings.Trim(value, "0123456789") != "" && math.Abs(number) < 1e15 {
-		// Round to the 15 significant digits that spreadsheets use. The file stores 17. A longer number
-		// keeps its text, because rounding would turn it into another id.
+		// Round to the 15 significant digits that spreadsheets use. The file stores 17. A longer
+		// number keeps its text, because rounding would turn it into another id.
 		short, _ := strconv.ParseFloat(strconv.FormatFloat(number, 'g', 15, 64), 64) // can't fail
 		value = strconv.FormatFloat(short, 'f', -1, 64)
 	}

@@ -218,10 +218,12 @@ func attributeLosses(comparison *consentv1.Comparison, batch []*replay) (unclear
 	return unclear
 }
 
-// endOwnConsents makes a list end the consent in each row whose undated opt-out is a replay, although
-// that consent still applies. A dry run finds these rows. In any other row, the added opt-out would
-// backdate the real one, and would outlast its retraction.
-func endOwnConsents(ctx context.Context, server *client.Client, list *lists.Reader, o Options) error {
+// endOwnConsents makes a list end the consent in each row whose undated opt-out is a replay,
+// although that consent still applies. A dry run finds these rows. In any other row, the added
+// opt-out would backdate the real one, and would outlast its retraction.
+func endOwnConsents(
+	ctx context.Context, server *client.Client, list *lists.Reader, o Options,
+) error {
 	isNeeded := map[uint64]bool{}
 	list.EndOwnConsents(func(uint64) bool { return true })
 

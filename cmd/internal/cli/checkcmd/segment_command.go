@@ -143,8 +143,8 @@ func (f *segmentFlags) warnOfJSONName(c *cli.Context) {
 
 // segmentHelp is the long help of the segment command.
 const segmentHelp = `Filter an audience by checking one permission for each id. The input has one id
-per line, or is CSV or JSON Lines with an id column, and may be gzipped. --in takes a file or a
-directory, and can be repeated.
+per line, or is CSV, JSON Lines or a workbook whose id column is named by --column. Text may be
+gzipped. --in takes a file or a directory, and can be repeated.
 
 By default, the allowed ids are written, one per line. If the name of --out ends in .csv, choose the
 contents with one of these flags:

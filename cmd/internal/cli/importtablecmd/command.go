@@ -29,7 +29,8 @@ func NewCommand(c *cli.Context) *cobra.Command {
 		Use:   "import-table FILE ...",
 		Short: "Migrate a consent table from your database",
 		Long: `Import the consents and opt-outs of a database table, using only the columns that you
-name. Each FILE is CSV or TSV with a header, or JSON Lines, and may be gzipped. - is standard input.
+name. Each FILE is CSV or TSV with a header, JSON Lines, a workbook, or a directory of such files.
+Text may be gzipped, and - is standard input.
 
 A yes is recorded as a consent and a no as a withdrawal. NULL records nothing. For a column in
 which true is an opt-out, add --value true=no --value false=none. The command stops and asks for

@@ -55,7 +55,8 @@ import records nothing, and prints an explicit command for the table.
 Unusable rows are reported with their line number and reason, and the import continues. Imports
 are idempotent unless an opt-out is dated in the future, so you can rerun an interrupted import.
 The exit code is 1 if an opt-out may have been lost or has no effect, if rows are waiting for your
-answers, or if no row was usable. Everything else is recorded first.
+answers, or if no row was usable. Everything else is recorded first. If one of several files can't
+be read, only the opt-outs of the others are recorded.
 
 An undated opt-out that repeats an earlier import has no effect. If the person has consented since,
 import fails, because it can't tell whether they have opted out again. Add --old-opt-outs for a full
@@ -226,7 +227,8 @@ func importList(ctx context.Context, c *cli.Context, f *importFlags, paths []str
 			}
 			err := i.run(ctx, server)
 			if unread := unreadError(list); unread != nil {
-				// An exit code without a message, such as that of an unknown name, must not hide this error.
+				// An exit code without a message, such as that of an unknown name, must not hide
+				// this error.
 				c.Messagef("consentd: %v", unread)
 				return cmp.Or(err, cli.SilentExit(cli.ExitFailed))
 			}

@@ -78,14 +78,15 @@ func TestOptOutAtMidnightEndsItsDay(t *testing.T) {
 	} {
 		id := fmt.Sprintf("user%d@example.com", i)
 		grantAt(t, addr, id, "2025-03-14T09:00:00Z")
-		args := append([]string{"import", "-", "--addr", addr}, strings.Fields(newsletterFlags+tt.flags)...)
+		args := append([]string{"import", "-", "--addr", addr},
+			strings.Fields(newsletterFlags+tt.flags)...)
 		clitest.Call{Args: args, Stdin: fmt.Sprintf(tt.list, id)}.Run(t)
 		wantDecision(t, addr, id, mail, tt.want)
 	}
 }
 
-// TestRetractedMidnightStaysRetracted first stores the time that a row got before midnight ended its
-// day.
+// TestRetractedMidnightStaysRetracted first stores the time that a row got before midnight ended
+// its day.
 func TestRetractedMidnightStaysRetracted(t *testing.T) {
 	t.Parallel()
 	addr := startWithPolicy(t, replayPolicy)

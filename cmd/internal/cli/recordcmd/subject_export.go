@@ -287,7 +287,8 @@ func exportRows(list *table.Reader, skip int) iter.Seq2[exportRow, []string] {
 
 // adviseColumn adds the remedy to the error for a table with several columns.
 func adviseColumn(err error) error {
-	if why, found := errors.AsType[*rowerr.Error](err); found && why.Missing() == rowerr.OptionColumn {
+	why, found := errors.AsType[*rowerr.Error](err)
+	if found && why.Missing() == rowerr.OptionColumn {
 		return fmt.Errorf("%w: rerun the command with --column NAME, or the column's position", err)
 	}
 	return err

@@ -17,9 +17,9 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// A date without a zone is read in UTC, although the person's day may begin 14 hours earlier, or end
-// 12 hours later. That matters only if they have an opposite event in those hours. Previews find
-// that out, because they need no role but that of the write, and cover scopes and linked ids.
+// A date without a zone is read in UTC, although the person's day may begin 14 hours earlier, or
+// end 12 hours later. That matters only if they have an opposite event in those hours. Previews
+// find that out, because they need no role but that of the write, and cover scopes and linked ids.
 
 // strictestReading returns a request with the time at which its events deny the most, or nil if
 // --at isn't a date without a zone, or the time doesn't matter.
@@ -97,8 +97,8 @@ func countBlocked(reply *consentv1.WriteEventsResponse) (n int) {
 }
 
 // resolveDate prepares a request whose --at may be a date without a zone. If the zone matters, it
-// returns an error. It then also returns the request that must still be written: an opt-out with the
-// latest time that it can mean, and nil for any other event.
+// returns an error. It then also returns the request that must still be written: an opt-out with
+// the latest time that it can mean, and nil for any other event.
 func resolveDate(
 	ctx context.Context, c *cli.Context, f *recordFlags, request *consentv1.WriteEventsRequest,
 ) (write *consentv1.WriteEventsRequest, ambiguity error) {
