@@ -142,7 +142,7 @@ func TestTimesOfConsents(t *testing.T) {
 		{"a no", isNew, "Newsletter|no", "withdrawn 2026-06-01T12:00:00 undated"},
 		{"a yes in an unknown zone", Options{}, since, "granted 2024-07-01T22:00:00"},
 		{"a yes in Berlin", Options{Zone: berlin}, since, "granted 2024-07-02T10:00:00"},
-		{"a no in an unknown zone", Options{}, left, "withdrawn 2024-07-03T00:00:00"},
+		{"a no in an unknown zone", Options{}, left, "withdrawn 2024-07-03T00:00:00.001"},
 		{"a no in Berlin", Options{Zone: berlin}, left, "withdrawn 2024-07-02T10:00:00"},
 		{"a confirmation on the same day", Options{Zone: time.UTC}, both + "2024-01-02",
 			"granted 2024-01-02T10:11:12; confirmed 2024-01-02T10:11:12"},

@@ -217,6 +217,10 @@ func (w *eventWriter) isFile() bool { return w.write.Import && !w.write.Request.
 // retractedMidnight returns the time of a retracted event that came from the same row, or zero: see
 // event.Event.MidnightForms.
 func (c *eventCorrector) retractedMidnight() consent.Time {
+	if c.event.OccurredAt > c.txn.now {
+		return 0 // an opt-out with today's date applies anew with each import
+	}
+
 	var retracted retractionTargets
 	for form := range c.event.MidnightForms() {
 		if retracted == nil {

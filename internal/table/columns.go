@@ -10,7 +10,7 @@ import (
 	"github.com/consentd/consentd/internal/table/rowerr"
 )
 
-// Column is the index of a column, or noColumn if the file doesn't have it.
+// Column is the index of a column, or NoColumn if the file doesn't have it.
 type Column int
 
 // NoColumn stands for a column that a table lacks.
@@ -57,7 +57,7 @@ func findColumns(header []string, name string) (columns []Column) {
 	return columns
 }
 
-// FindColumn returns the named column, or noColumn. It fails if several columns have the name.
+// FindColumn returns the named column, or NoColumn. It fails if several columns have the name.
 func FindColumn(header []string, name string) (Column, error) {
 	switch found := findColumns(header, name); len(found) {
 	case 0:
@@ -106,7 +106,7 @@ const positionPrefix = "column "
 // PositionName returns the generated name of a column. The first one is "column 1".
 func PositionName(c Column) string { return positionPrefix + strconv.Itoa(int(c)+1) }
 
-// ParsePosition returns the column that a name such as "2" or "column 2" stands for, or noColumn.
+// ParsePosition returns the column that a name such as "2" or "column 2" stands for, or NoColumn.
 func ParsePosition(name string) Column {
 	digits := strings.TrimPrefix(strings.TrimSpace(name), positionPrefix)
 	position, err := strconv.Atoi(digits)

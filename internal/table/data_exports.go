@@ -134,7 +134,7 @@ func mayHaveRowNames(rows []textfile.Record, afterNumber string) bool {
 
 var rowName = regexp.MustCompile(`^"[0-9]+"([ ,;\t])`)
 
-// SoleIDColumn returns the table's only non-index column if it has an id name, or noColumn.
+// SoleIDColumn returns the table's only non-index column if it has an id name, or NoColumn.
 func SoleIDColumn(header []string) Column {
 	last := len(header) - 1
 	isSole := last == 0 || last == 1 && colname.IndexName.MatchString(strings.TrimSpace(header[0]))

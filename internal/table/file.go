@@ -1,6 +1,7 @@
 package table
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -155,34 +156,26 @@ func checkExtension(name string) error {
 	}
 }
 
-// isHidden reports whether a file is hidden: its name or a parent folder's name starts with a dot,
-// or macOS or a spreadsheet created it as an auxiliary file.
-func isHidden(name string) bool {
-	return slices.ContainsFunc(strings.Split(name, "/"), func(part string) bool {
-		return part == "__MACOSX" || strings.HasPrefix(part, "~$") ||
-			(strings.HasPrefix(part, ".") && strings.Trim(part, ".") != "")
-	})
+// marker matches the files and directories in which tools keep their own state or checksums.
+var marker = regexp.MustCompile(`(?i)^(?:\..*[^.].*|~\$.*|__MACOSX|thumbs\.db|desktop\.ini|` +
+	`_(?:success|(?:common_|spark_)?metadata|delta_log|temporary|(?:started|committed)_\w+)|` +
+	`.*\.(?:crc|md5|sha[0-9]+|metadata)|(?:md5|sha[0-9]+)sums|consentd-answers.*\.yaml)$`)
+
+// isOmitted reports whether a file or one of its folders is hidden, or is a marker.
+func isOmitted(name string) bool {
+	return slices.ContainsFunc(strings.Split(name, "/"), marker.MatchString)
 }
 
-// metadataName matches the names of metadata files and sheets. This includes the answers file,
-// which the CLI writes into an imported directory.
-var metadataName = regexp.MustCompile(`(?i)^(?:read_?me|liesmich|licen[cs]e|changelog|notes|` +
-	`notizen|manifest|metadata|schema|consentd-answers)\b`)
+var metadataName = regexp.MustCompile(
+	`(?i)^(?:read[_ ]?me|liesmich|licen[cs]e|changelog|notes|notizen|manifest|metadata|schema)$`)
 
-// IsMetadata reports whether the name of a file or sheet marks it as a description of other files.
+// IsMetadata reports whether a file or sheet is named like a description of the others in its
+// group. It may still be a table, so the caller must look at its header.
 func (f *File) IsMetadata() bool {
 	if f.Sheet != nil {
-		return metadataName.MatchString(f.Sheet.Name)
+		return f.IsOneOfSheets && metadataName.MatchString(f.Sheet.Name)
 	}
-
-	isMarker := strings.Contains("/"+f.Folder+f.Name, "/_") // such as _SUCCESS or _delta_log/
-	switch f.Extension() {
-	case ".crc", ".md5", ".sha256", ".metadata":
-		return true
-	case "", ".json":
-		return isMarker || metadataName.MatchString(f.Name)
-	case ".txt", ".md", ".html", ".pdf", ".ini", ".yaml", ".yml", ".xml":
-		return metadataName.MatchString(f.Name) || strings.EqualFold(f.Name, "desktop.ini")
-	}
-	return false
+	isText := slices.Contains(strings.Fields(". .txt .md .html .pdf .json .yaml .yml .xml"),
+		cmp.Or(f.Extension(), "."))
+	return f.IsInGroup && isText && metadataName.MatchString(f.Stem())
 }

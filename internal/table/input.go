@@ -19,7 +19,8 @@ import (
 )
 
 // Input finds the files in paths, directories, ZIP archives and workbooks. It omits only hidden
-// files, and returns a file that it can't read with its File.Err. The caller must call Close.
+// files and markers such as _SUCCESS, and returns a file that it can't read with its File.Err. The
+// caller must call Close.
 type Input struct {
 	// Stdin is the input for the path "-". It is buffered, because a file is read several times.
 	Stdin io.Reader
@@ -153,7 +154,7 @@ func (in *Input) directory(dir, folder string, parents []fs.FileInfo) (all []*Fi
 	}
 
 	for _, entry := range entries {
-		if isHidden(entry.Name()) {
+		if isOmitted(entry.Name()) {
 			continue
 		}
 		name := filepath.Join(dir, entry.Name())
@@ -180,7 +181,7 @@ func (in *Input) directoryEntry(name string, parents []fs.FileInfo) ([]*File, er
 		return nil, errors.New("a pipe or a device isn't read: save its content as a file")
 	}
 
-	if err := checkExtension(name); err != nil {
+	if err := checkExtension(name); err != nil && info.Size() > 0 {
 		return nil, err
 	}
 	return in.file(name, info.Size())
@@ -284,7 +285,7 @@ func (in *Input) archive(name string, content io.ReaderAt, size int64) (all []*F
 	}
 
 	for _, entry := range archive.File {
-		if entry.Mode().IsDir() || isHidden(entry.Name) {
+		if entry.Mode().IsDir() || isOmitted(entry.Name) {
 			continue
 		}
 		folder, base := path.Split(strings.TrimPrefix(entry.Name, "./"))
@@ -305,7 +306,7 @@ func (in *Input) archiveEntry(name string, entry *zip.File) ([]*File, error) {
 	if !entry.Mode().IsRegular() {
 		return nil, errors.New("a link in an archive isn't read: add the file itself")
 	}
-	if err := checkExtension(name); err != nil {
+	if err := checkExtension(name); err != nil && entry.UncompressedSize64 > 0 {
 		return nil, err
 	}
 	isEncrypted := entry.Flags&1 != 0

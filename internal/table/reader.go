@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/table/colname"
@@ -90,10 +91,12 @@ func (r *Reader) inspectGroup(path string, group []*File) (tables []*File, _ err
 			noTable = withName(f.FullName(), err)
 		case f.Sheet != nil && f.Sheet.Hidden:
 			return nil, withName(f.Name, f.HiddenError())
-		case f.IsInGroup && f.IsMetadata() && !f.hasNamedIDs():
-			if f.Header != nil {
+		case f.IsMetadata() && !f.hasNamedIDs():
+			if mayListIDs := f.Err == nil && f.Extension() != ".json"; mayListIDs {
 				r.skipped = append(r.skipped, f.FullName())
 			}
+		case err != nil && f.Header != nil && len(tables) > 0:
+			return nil, fmt.Errorf("%s: %w. If it isn't a part of the table, remove it", f.FullName(), err)
 		case err != nil:
 			return nil, withName(f.FullName(), err)
 		default:
@@ -111,7 +114,7 @@ func (r *Reader) inspectGroup(path string, group []*File) (tables []*File, _ err
 // HiddenError returns the error for a hidden sheet with rows. Reading it could add people whom the
 // user has removed, and skipping it could drop people whose data must be deleted.
 func (f *File) HiddenError() error {
-	return fmt.Errorf("sheet %q is hidden, but has rows: unhide it to include them, or delete it",
+	return fmt.Errorf("sheet %q is hidden, and isn't empty: unhide it to include its rows, or delete it",
 		f.Sheet.Name)
 }
 
@@ -139,9 +142,9 @@ func (f *File) inspectIDs(o *Options) error {
 }
 
 // hasNamedIDs reports whether the header names the file's id column. Such a file is a part of the
-// table, even if it is called notes.txt.
+// table, even if it is called notes.txt. A schema names that column too, but has no ids.
 func (f *File) hasNamedIDs() bool {
-	if f.ids == nil || f.NoHeader {
+	if f.ids == nil || f.NoHeader || strings.EqualFold(f.Stem(), "schema") {
 		return false
 	}
 	return f.options.isColumnNamed() || colname.NamesIDs(f.ids.Name)

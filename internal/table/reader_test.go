@@ -36,15 +36,19 @@ var byID = Options{Column: "id"}
 
 func TestEveryTableOfADirectoryIsRead(t *testing.T) {
 	for name, entries := range map[string][]string{
-		"clicks":       {"b.csv", "id,url,clicks\n2,/mugs,3\n"},
-		"no extension": {"0000_part_00", "id\n2\n"},
-		"named notes":  {"notes.txt", "id\n2\n"},
+		"clicks":        {"b.csv", "id,url,clicks\n2,/mugs,3\n"},
+		"no extension":  {"0000_part_00", "id\n2\n"},
+		"named notes":   {"notes.txt", "id\n2\n"},
+		"an underscore": {"_late/part-0", "id\n2\n"},
+		"a longer name": {"license-holders.json", `{"id": 2}`},
 		"a ConfigMap": {
 			"..2026_01/b.csv", "id\n2\n", "..data", "->..2026_01", "b.csv", "->..data/b.csv",
 		},
 		"a linked directory": {".store/b.csv", "id\n2\n", "june", "->.store"},
 		"metadata": {
 			"b.csv", "id\n2\n", "_SUCCESS", "", "_committed_1", `{"added": []}`, "b.csv.crc", "\x00",
+			"SHA256SUMS", "abc  b.csv\n", "schema.json", `{"id": "int"}`, "done.flag", "",
+			"_temporary/0/part-0.csv", "id\n3\n", "_delta_log/0.checkpoint.parquet", "PAR1",
 			"README.md", "# Export", "_delta_log/0.json", "{}", "c.csv", "", "d.csv", "id\n",
 		},
 	} {

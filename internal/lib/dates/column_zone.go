@@ -40,7 +40,10 @@ func (z ColumnZone) Range(t Time) Range {
 		at.Earliest = byName.Earliest
 	}
 	if byName.Latest.After(at.Latest) {
-		at.Latest, at.OptOut = byName.Latest, byName.OptOut
+		at.Latest = byName.Latest
+	}
+	if byName.OptOut.After(at.OptOut) {
+		at.OptOut = byName.OptOut
 	}
 	return at
 }

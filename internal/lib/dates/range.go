@@ -74,10 +74,10 @@ func (t Time) Range(zone *time.Location) Range {
 	case t.Clock.Equal(t.Clock.Truncate(day)):
 		_, last = instants(t.Clock.AddDate(0, 0, 1), zone)
 		at.OptOut = last.Add(-time.Millisecond)
-	case at.HasZone && first.Equal(first.Truncate(day)): // midnight UTC, as in the API
+	case zone != nil && first.Equal(first.Truncate(day)): // midnight UTC, as in the API
 		at.OptOut = first.Add(day - time.Millisecond)
 	default:
-		at.OptOut = at.Latest
+		at.OptOut = OffMidnight(at.Latest) // noon in the last zone is no date
 	}
 	return at
 }

@@ -43,7 +43,8 @@ var signatures = []struct {
 		errors.New("RAR files aren't supported: decompress the file first"))},
 	{"\x28\xb5\x2f\xfd", compressedBy("zstd")}, {"\xfd7zXZ\x00", compressedBy("xz")},
 	{"BZh91AY&SY", compressedBy("bzip2")}, {"\x04\x22\x4d\x18", compressedBy("lz4")},
-	{"PAR1\x15", errors.New("Parquet files aren't supported: export the table as CSV or JSON Lines")},
+	{"PAR1\x15", errors.New(
+		"the Parquet format isn't supported: export the table as CSV or JSON Lines")},
 	{"BEGIN:VCARD", VCard.Wrap(
 		errors.New("vCard files aren't supported: export the address book as CSV"))},
 	{"{\\rtf", RTF.Wrap(

@@ -88,7 +88,7 @@ func (v *Values) decode() (value json.RawMessage, line int, err error) {
 	if err != nil {
 		return nil, 0, err
 	}
-	return json.RawMessage(text), v.in.lineAt(v.json.InputOffset() - int64(len(text))), nil
+	return text, v.in.lineAt(v.json.InputOffset() - int64(len(text))), nil
 }
 
 // wrapError adds the line to a syntax error.

@@ -22,7 +22,7 @@ func (e *Event) MidnightForms() iter.Seq[Event] {
 			form.OccurredAt--
 			yield(form)
 		case (e.OccurredAt+1)%(15*minute) == 0: // the end of a day in some zone
-			for length := consent.Time(23 * hour); length <= 25*hour; length += hour / 2 {
+			for length := consent.Time(23 * hour); length <= 25*hour; length += hour {
 				for _, precision := range [...]consent.Time{1, minute} {
 					form.OccurredAt = e.OccurredAt - length + precision
 					if !yield(form) {

@@ -225,6 +225,8 @@ var (
 	// groupedNumber matches 1.002, 1,002.00, India's 1,00,200, and 1002,0.
 	groupedNumber = regexp.MustCompile(`^(?:([1-9][0-9]{0,2}(?:,[0-9]{2})*` +
 		`(?:[,.'’ \x{a0}\x{202f}][0-9]{3})+)(?:[.,]0{1,2})?|([0-9]+),0+)$`)
+
+	// NotDigits matches a run of other characters than ASCII digits.
 	NotDigits = regexp.MustCompile(`[^0-9]+`)
 )
 

@@ -1,6 +1,7 @@
 package consenttable
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -20,6 +21,8 @@ type csvReader struct {
 	rows     int    // since the latest header, for comparison with a footer
 	previous string // the first line of the previous record
 }
+
+var errNoColumn = errors.New("no column")
 
 // recordSource is the records of a text or a sheet, from the header on.
 type recordSource interface {
@@ -44,8 +47,8 @@ func newCSVReader(records recordSource, delimiter string, columns []column) (*cs
 		c := &columns[i]
 		switch positions := positionsOf(c.name, r.header); len(positions) {
 		case 0:
-			return nil, fmt.Errorf("line %d has no column %q: correct %s, or add a header as the "+
-				"first line. Found: %s", header.Line, c.name, c.flag, quoteAll(r.header))
+			return nil, fmt.Errorf("line %d has %w %q: correct %s, or add a header as the "+
+				"first line. Found: %s", header.Line, errNoColumn, c.name, c.flag, quoteAll(r.header))
 		case 1:
 			r.positions = append(r.positions, positions[0])
 			c.isSeen = true

@@ -95,6 +95,8 @@ func newSheetReader(f *table.File, content io.Reader, parser *rowParser) (cellRe
 		return nil, 0, io.EOF
 	case f.Sheet.Hidden:
 		return nil, 0, f.HiddenError()
+	case errors.Is(err, table.ErrNoHeader):
+		return nil, 0, fmt.Errorf("%w %q: add a header", errNoColumn, parser.columns[idColumn].name)
 	case err != nil:
 		return nil, 0, err
 	}

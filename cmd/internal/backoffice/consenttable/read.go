@@ -62,7 +62,8 @@ func Read(ctx context.Context, in Input, layout *Layout, pol *policy.Policy) (*T
 	return r.table, nil
 }
 
-// findFiles returns the files at the paths, without metadata, and their names in messages.
+// findFiles returns the files at the paths, without documents such as README.md, and their names in
+// messages.
 func findFiles(
 	ctx context.Context, input *table.Input, paths []string,
 ) (files []*table.File, names []string, _ error) {
@@ -71,12 +72,15 @@ func findFiles(
 		if err != nil {
 			return nil, nil, err
 		}
+		if len(found) == 0 {
+			return nil, nil, fmt.Errorf("%s contains no table", path)
+		}
 		for _, f := range found {
 			name := f.FullName()
 			if f.Archive == "" && f.Sheet == nil {
 				name = cmp.Or(f.Path, name)
 			}
-			if !f.IsInGroup || !f.IsMetadata() || f.Sheet != nil {
+			if isDocument := f.Err != nil && f.IsMetadata(); !isDocument {
 				files, names = append(files, f), append(names, name)
 			}
 		}
@@ -190,6 +194,10 @@ func (r *reader) readFile(ctx context.Context, file int) error {
 
 	err := f.ReadCounted(&r.done, func(content io.Reader) error {
 		rows, titles, err := newCellReader(f, content, r.parser)
+		if errors.Is(err, errNoColumn) && f.IsMetadata() {
+			r.warnf("skipped %s, because its name marks it as metadata", name)
+			return nil
+		}
 		if err != nil {
 			return err
 		}

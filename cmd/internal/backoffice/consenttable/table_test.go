@@ -388,6 +388,7 @@ func TestInvalidTables(t *testing.T) {
 		"no time":          {nil, wide + "1,f,\n", `column "at": missing time`},
 		"day or month":     {nil, wide + "1,t,01/03/2024 09:00Z\n", "day, month and year"},
 		"day or year":      {nil, wide + "1,t,01-03-24 09:00Z\n", "day, month and year"},
+		"dots and slashes": {nil, wide + "1,t,03/04/2026 09:00Z\n2,t,21.03.2026 09:00Z\n", "ambiguous"},
 		"month first":      {nil, wide + "1,t,03.21.2024 09:00Z\n", "invalid time"},
 		"no time in a log": {nil, wide + "1,f,\n", "missing time: export a time"},
 		"spreadsheet day":  {nil, wide + "1,t,45352\n1,t,2024-03-01Z\n", "invalid time"},
@@ -681,5 +682,29 @@ func TestOptOutAtMidnight(t *testing.T) {
 	want := []string{"8 withdrawn ads 2024-03-01 23:59:59.999", "7 granted ads 2024-03-01 00:00:00"}
 	if diff := cmp.Diff(want, describe(events)); diff != "" {
 		t.Errorf("readEvents() mismatch (-want +got):\n%s", diff)
+	}
+}
+
+func TestDirectoryWithMetadata(t *testing.T) {
+	folder := t.TempDir()
+	for name, text := range map[string]string{
+		"a.csv":          "id,ads,at\n7,t,2024-03-01 09:00:00Z\n",
+		"changelog.json": `{"id": 7, "ads": false, "at": "2024-04-01T09:00:00Z"}`,
+		"README.txt":     "The nightly export\n",
+		"README.md":      "# Export\n",
+		"_SUCCESS":       "",
+	} {
+		if err := os.WriteFile(filepath.Join(folder, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	events, err := readEvents(t, wideLayout(), []string{folder})
+	want := []string{"7 withdrawn ads 2024-04-01 09:00:00", "7 granted ads 2024-03-01 09:00:00"}
+	if diff := cmp.Diff(want, describe(events)); err != nil || diff != "" {
+		t.Errorf("readEvents() = %v, mismatch (-want +got):\n%s", err, diff)
+	}
+	if _, err := readEvents(t, wideLayout(), []string{folder, t.TempDir()}); err == nil {
+		t.Error("readEvents() with an empty directory = nil, want an error")
 	}
 }

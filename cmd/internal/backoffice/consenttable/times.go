@@ -81,7 +81,9 @@ func (p *rowParser) observeTimes(f *table.File) error {
 		for err == nil || errors.As(err, new(*problem)) {
 			if _, err = rows.next(cells); err == nil {
 				for cell := range p.timeCells(cells) {
-					p.times.column.Observe(cell)
+					if !dottedDate.MatchString(cell) { // its order says nothing about 3/4/2026
+						p.times.column.Observe(cell)
+					}
 				}
 			}
 		}

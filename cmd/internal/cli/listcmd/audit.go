@@ -75,7 +75,7 @@ person's ids applies. A cell may list several aliases, as in "a,b", {a,b} or a J
 			ctx := cmd.Context()
 			return withList(ctx, c, &f.listFlags, args,
 				func(server *client.Client, list *lists.Reader) error {
-					return runAudit(ctx, c, &f, server, list, args)
+					return runAudit(ctx, c, &f, server, list)
 				})
 		}),
 	}
@@ -176,7 +176,6 @@ func (f *auditFlags) outName() string {
 // runAudit evaluates all rows, writes the annotated list and prints the summary.
 func runAudit(
 	ctx context.Context, c *cli.Context, f *auditFlags, server *client.Client, list *lists.Reader,
-	paths []string,
 ) error {
 	if mixesPurposes(list) {
 		return fmt.Errorf("%w: keep only the rows for %s, or add --format csv to use only "+

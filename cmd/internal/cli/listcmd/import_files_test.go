@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
@@ -72,6 +73,7 @@ func TestOptOutAtMidnightEndsItsDay(t *testing.T) {
 		{"email,unsubscribed_at\n%s,2025-03-14 00:00:00\n", "--timezone Europe/Berlin", "WITHDRAWN"},
 		{"email,unsubscribed_at\n%s,2025-03-14T01:00:00+01:00\n", "", "WITHDRAWN"},
 		{"email,unsubscribed_at\n%s,2025-03-14T00:00:01Z\n", "", "ALLOW"},
+		{"email,unsubscribed_at\n%s,2025-03-13 12:00:00\n", "", "ALLOW"}, // midnight UTC at the latest
 		{event, "", "WITHDRAWN"},
 		{"email\n%s\n", "--all-rows withdrawn --at 2025-03-14T00:00:00Z", "ALLOW"},
 		{"email\n%s\n", "--all-rows withdrawn --at 2025-03-14T00:00:00Z --new-opt-outs", "ALLOW"},
@@ -111,11 +113,20 @@ func TestRetractedMidnightStaysRetracted(t *testing.T) {
 
 func TestFullExportEndsTheConsentOfItsRow(t *testing.T) {
 	t.Parallel()
+	for _, column := range []string{"subscribed_at", "signup_date", "created_at"} {
+		t.Run(column, func(t *testing.T) { importNightly(t, column) })
+	}
+}
+
+// importNightly imports the full exports of a person who leaves twice. column has his consent's
+// time.
+func importNightly(t *testing.T, column string) {
+	t.Helper()
 	addr := startWithPolicy(t, replayPolicy)
 	const ben = "ben@example.com"
 	nightly := func(status, since, want string) {
 		t.Helper()
-		list := "email,status,subscribed_at\n" + ben + "," + status + "," + since + "\n"
+		list := "email,status," + column + "\n" + ben + "," + status + "," + since + "\n"
 		wantImport(t, addr, list, withProofs+"--old-opt-outs", cli.ExitDone, "")
 		wantDecision(t, addr, ben, mail, want)
 	}
@@ -139,6 +150,9 @@ func TestFullExportEndsTheConsentOfItsRow(t *testing.T) {
 	grantAt(t, addr, ben, "2025-04-02T09:00:00Z")
 	nightly("unsubscribed", "2025-03-02T09:00:00Z", "ALLOW")
 	wantOptOuts(2)
+
+	grantAt(t, addr, ben, "2025-05-02T09:00:00.826Z")
+	nightly("unsubscribed", "2025-05-02T09:00:00Z", "WITHDRAWN")
 }
 
 func TestFullExportRevivesNoRetractedOptOut(t *testing.T) {
@@ -165,5 +179,41 @@ func TestUnusablePhoneNumberPasses(t *testing.T) {
 	got := wantImport(t, addr, list, newsletterFlags+"--country DE", cli.ExitDone, "")
 	if strings.Contains(got.Stderr, "phone number") {
 		t.Errorf("import printed %q, want nothing about a number that no permission uses", got.Stderr)
+	}
+}
+
+func TestOptOutsUnderTheNameOfMetadata(t *testing.T) {
+	t.Parallel()
+	addr := startWithPolicy(t, replayPolicy)
+
+	for i, name := range []string{"_unsubscribed", "changelog", "notes.txt"} {
+		id := fmt.Sprintf("user%d@example.com", i)
+		folder := filepath.Dir(clitest.WriteFile(t, name, "email,unsubscribed_at\n"+id+",2025-03-01\n"))
+		members := []byte("email,subscribed_at\n" + id + ",2025-01-02\n")
+		if err := os.WriteFile(filepath.Join(folder, "members.csv"), members, 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		clitest.Must(t, addr, append(strings.Fields("import "+withProofs), folder)...)
+		wantDecision(t, addr, id, mail, "WITHDRAWN")
+	}
+}
+
+func TestTodaysOptOutIsNoRetractedMidnight(t *testing.T) {
+	t.Parallel()
+	addr := startWithPolicy(t, replayPolicy)
+	const anna = "anna@example.com"
+	today := time.Now().UTC().Truncate(24 * time.Hour)
+	grantAt(t, addr, anna, "2025-01-02T09:00:00Z")
+	clitest.Must(t, addr, "record", "withdraw", anna, mail, "--at",
+		today.Add(-time.Hour).Format(time.RFC3339))
+	name, _ := clitest.FindEvent(t, addr, anna, "WITHDRAWN")
+	clitest.Must(t, addr, "record", "retract", anna, name, "--reason", "wrong person")
+
+	list := "email,unsubscribed_at\n" + anna + "," + today.Format(time.DateOnly) + "\n"
+	args := strings.Fields("import - --timezone UTC " + newsletterFlags + "--addr " + addr)
+	got := clitest.Call{Args: args, Stdin: list}.Run(t)
+	if got.Code == cli.ExitDone { // it fails if the day has just ended
+		wantDecision(t, addr, anna, mail, "WITHDRAWN")
 	}
 }

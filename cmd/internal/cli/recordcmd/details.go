@@ -133,7 +133,7 @@ func (f *recordFlags) setDetail(event *consentv1.Event, v verb, key, value strin
 	return nil
 }
 
-// parseDetail parses a field value. Dates may use any format that lists.ParseDate accepts.
+// parseDetail parses a field value. Dates may use any format that dates.ParseDay accepts.
 func (f *recordFlags) parseDetail(
 	field protoreflect.FieldDescriptor, value string,
 ) (protoreflect.Value, error) {

@@ -64,11 +64,22 @@ func dependsOnZone(
 		}
 	}
 
-	// A caller who may not check gets no answers, but still the effects.
-	if replies[0].GetComparison() == nil || replies[1].GetComparison() == nil {
-		return !slices.Equal(supersededIn(replies[0]), supersededIn(replies[1])), nil
+	// The answers show only one reason, so a bounce may hide the opposite event. A caller who may
+	// not check gets no answers at all.
+	latest := strictest.GetEvents()[0].GetOccurredAt().AsTime()
+	isInDoubt := func(later *consentv1.LaterConsent) bool {
+		return !later.GetGivenAt().AsTime().After(latest)
 	}
-	return countBlocked(replies[1]) > countBlocked(replies[0]), nil
+	blocked := countBlocked(replies[1])
+	mayHide := blocked > 0 || replies[1].GetComparison() == nil
+	switch {
+	case slices.ContainsFunc(replies[0].GetLaterConsents(), isInDoubt),
+		blocked > countBlocked(replies[0]):
+		return true, nil
+	case timeflag.IsDenial(inUTC.GetEvents()[0]):
+		return false, nil
+	}
+	return mayHide && !slices.Equal(supersededIn(replies[0]), supersededIn(replies[1])), nil
 }
 
 func supersededIn(reply *consentv1.WriteEventsResponse) (isSuperseded []bool) {
@@ -78,19 +89,15 @@ func supersededIn(reply *consentv1.WriteEventsResponse) (isSuperseded []bool) {
 	return isSuperseded
 }
 
-// countBlocked returns by how many a write raises the answers that a blocking event denies.
+// countBlocked returns the number of answers that a blocking event denies after a write.
 func countBlocked(reply *consentv1.WriteEventsResponse) (n int) {
-	blocked := func(answer *consentv1.Answer) int {
-		reason := consent.Reason(answer.GetReason())
-		hasCause := slices.ContainsFunc(rules.ReasonEvents(reason), event.Kind.IsDenial)
-		if hasCause && !reason.Allows() && reason != consent.ReasonNoConsent {
-			return 1
-		}
-		return 0
-	}
 	for _, subject := range reply.GetComparison().GetSubjects() {
 		for _, answer := range subject.GetAnswers() {
-			n += blocked(answer.GetAfter()) - blocked(answer.GetBefore())
+			reason := consent.Reason(answer.GetAfter().GetReason())
+			hasCause := slices.ContainsFunc(rules.ReasonEvents(reason), event.Kind.IsDenial)
+			if hasCause && !reason.Allows() && reason != consent.ReasonNoConsent {
+				n++
+			}
 		}
 	}
 	return n
@@ -114,13 +121,14 @@ func resolveDate(
 	case err != nil && !isOptOut:
 		return nil, err
 	case err != nil:
-		return request, fmt.Errorf("failed to find out whether the time zone of --at matters (%v): "+
-			"%s, and run the command again", err, remedy) //nolint:errorlint // the write may succeed
+		return request, fmt.Errorf("failed to find out whether the time zone of --at matters (%w): "+
+			"%s, and run the command again", err, remedy)
 	case !matters:
 		return request, nil
 	case !isOptOut:
 		return nil, fmt.Errorf("--at has no time zone, and the person has opted out in the 14 hours "+
-			"before that day began in UTC, so nothing was recorded: %s", remedy)
+			"before that day began in UTC, so nothing was recorded: %s. If that opt-out also "+
+			"had a date without a zone, add --timezone UTC", remedy)
 	case first.GetKind() == consentv1.EventKind_EVENT_KIND_ERASED: // it couldn't be undone
 		return request, fmt.Errorf("--at has no time zone, and the erasure may not cover a consent "+
 			"from the hours after that day ended in UTC: %s, and run the command again", remedy)

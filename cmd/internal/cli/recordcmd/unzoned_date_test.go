@@ -47,3 +47,26 @@ func TestDateWithoutZone(t *testing.T) {
 		}
 	}
 }
+
+func TestDateWithoutZoneBehindAnotherDenial(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+	const proof = " --method paper --source fair --proof scans/1"
+
+	for i, tt := range [][2]string{
+		{"grant %s newsletter/phone --at 2026-07-11T05:00:00Z" + proof, "withdraw %s newsletter/phone"},
+		{"grant %s newsletter/phone --at 2026-07-11T05:00:00Z" + proof, "suppress %s"},
+		{"withdraw %s newsletter/phone --at 2026-07-09T20:00:00Z", "grant %s newsletter/phone" + proof},
+	} {
+		args := func(command string) []string {
+			return strings.Fields("record " + fmt.Sprintf(command, fmt.Sprint("user-", i)))
+		}
+		clitest.Must(t, addr, args(tt[0])...)
+		clitest.Must(t, addr, args("restrict %s")...)
+
+		got := clitest.Ask(t, addr, args(tt[1]+" --at 2026-07-10")...)
+		if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "has no time zone") {
+			t.Errorf("record %s = %+v, want a failure that asks for the zone", tt[1], got)
+		}
+	}
+}
