@@ -28,6 +28,8 @@ const (
 	maxUnbatchedEvents = 8
 	// maxShortHistory is the maximum length of a history that is cheap enough to refold per event.
 	maxShortHistory = 64
+	// maxBatchedHistory is the length at which a history of consents is too long to fold even once.
+	maxBatchedHistory = maxHistoryCost / (costLoaded + costConsent)
 )
 
 // isOldEvent reports whether an event can be applied as part of a batch. It must be too old for
@@ -97,16 +99,21 @@ func (w *eventWriter) isBackfill(positions []int) bool {
 		return false
 	}
 
-	// Don't batch for a very long history. There, the cost is already limited by the history's
-	// cached summary, and by the leader's dry run of the command.
 	length := s.run.read
 	if !s.loaded && len(s.before) > 0 {
-		length = txn.countEvents(key, MaxUntestedEvents)
+		length = txn.countEvents(key, maxBatchedHistory)
 	}
-	if length >= MaxUntestedEvents || length+len(s.changes)+len(positions) <= maxShortHistory {
+	switch {
+	case length+len(s.changes)+len(positions) <= maxShortHistory:
 		return false
-	}
-	if !isFew {
+	case length >= MaxUntestedEvents:
+		// The summary of a long history applies most events faster than a batch would, but each
+		// late consent needs a refold.
+		isOther := func(i int) bool { return w.write.Events[i].Event.Kind != event.Granted }
+		consents := slices.DeleteFunc(slices.Clone(positions), isOther)
+		return length < maxBatchedHistory && !txn.isLastRelease() &&
+			w.write.countLate(consents, s.record.Newest()) >= minLateEventsToBatch
+	case !isFew:
 		return true
 	}
 

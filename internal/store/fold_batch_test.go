@@ -270,3 +270,18 @@ func TestBackfillOfRotatedTokens(t *testing.T) {
 			"with full histories", r.Err)
 	}
 }
+
+// TestLateConsentsInLongHistory adds consents before the newest event of a long history, as an
+// import does after it has written a table's opt-outs. One refold each would exceed the budget.
+func TestLateConsentsInLongHistory(t *testing.T) {
+	t.Parallel()
+	l := newLongID(t, Options{Changes: fewChanges}, "consents", MaxUntestedEvents, 0)
+
+	late := make([]event.Event, 500)
+	for i := range late {
+		late[i] = form(-1-i, firstStamp-hour+consent.Time(i))
+	}
+	if _, err := l.limit(l.command(nthKey(1), late...)); err != nil {
+		t.Errorf("%d late consents are rejected: %v", len(late), err)
+	}
+}

@@ -54,7 +54,7 @@ func (txn *entryTxn) loadWhole(key Key, subject *pendingSubject) error {
 	if !subject.loaded || subject.run.leftOut {
 		anyKind := func(event.Kind) bool { return true }
 		subject.history = withChanges(txn.eventsOfKind(key, anyKind), subject.changes)
-		subject.run = replayRun{read: txn.countEvents(key, MaxUntestedEvents)}
+		subject.run = replayRun{read: txn.countEvents(key, maxBatchedHistory)}
 		subject.loaded = true
 	}
 	return txn.loadToFold(key, subject, false)
