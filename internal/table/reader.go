@@ -96,7 +96,8 @@ func (r *Reader) inspectGroup(path string, group []*File) (tables []*File, _ err
 				r.skipped = append(r.skipped, f.FullName())
 			}
 		case err != nil && f.Header != nil && len(tables) > 0:
-			return nil, fmt.Errorf("%s: %w. If it isn't a part of the table, remove it", f.FullName(), err)
+			return nil, fmt.Errorf("%s: %w. If it isn't a part of the table, remove it",
+				f.FullName(), err)
 		case err != nil:
 			return nil, withName(f.FullName(), err)
 		default:
@@ -114,8 +115,8 @@ func (r *Reader) inspectGroup(path string, group []*File) (tables []*File, _ err
 // HiddenError returns the error for a hidden sheet with rows. Reading it could add people whom the
 // user has removed, and skipping it could drop people whose data must be deleted.
 func (f *File) HiddenError() error {
-	return fmt.Errorf("sheet %q is hidden, and isn't empty: unhide it to include its rows, or delete it",
-		f.Sheet.Name)
+	return fmt.Errorf("sheet %q is hidden, and isn't empty: unhide it to include its "+
+		"rows, or delete it", f.Sheet.Name)
 }
 
 // inspectIDs inspects a file, and finds its id column.

@@ -13,6 +13,8 @@ import (
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
@@ -59,6 +61,9 @@ func dependsOnZone(
 			replies[i], err = server.Write(ctx, preview)
 			return err
 		})
+		if request == strictest && status.Code(err) == codes.InvalidArgument {
+			return false, nil // it can't be the real time, such as the day before the event's sale
+		}
 		if err != nil {
 			return false, err
 		}

@@ -70,3 +70,14 @@ func TestDateWithoutZoneBehindAnotherDenial(t *testing.T) {
 		}
 	}
 }
+
+func TestSaleOnDateWithoutZone(t *testing.T) {
+	t.Parallel()
+	addr := clitest.ShareServer(t)
+
+	got := clitest.Ask(t, addr, "record", "set", "user-1", "last_sale=2023-05-05",
+		"--at", "2023-05-05")
+	if got.Code != cli.ExitDone {
+		t.Errorf("record set = %+v, want success", got)
+	}
+}
