@@ -101,7 +101,7 @@ func (g *PolicyGuard) reset(ctx context.Context, tenant *policy.Tenant) error {
 		return err
 	}
 	if tenant.Policy != nil {
-		history = append(history, impact.Version{Policy: tenant.Policy, PutAt: current.PutAt})
+		history = append(history, tenant.Policy)
 	}
 	g.check, err = impact.NewOptOutCheck(tenant, history, g.Next)
 	return err
@@ -121,7 +121,7 @@ func (g *PolicyGuard) versionsBefore(ctx context.Context, end int64) (impact.His
 
 		// Like the store, skip a version that this release can't parse.
 		if parsed, err := rules.ParsePolicyBy(stored.Document, stored.Rules); err == nil {
-			history = append(history, impact.Version{Policy: parsed, PutAt: stored.PutAt})
+			history = append(history, parsed)
 		}
 	}
 	return history, nil

@@ -16,7 +16,6 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // scanningNode counts the scans of the guard, and runs a hook after the first one.
@@ -58,8 +57,8 @@ func newGuardRig(t *testing.T) *guardRig {
 	r := &guardRig{node: &scanningNode{Node: node}}
 	o := optionsOf(node)
 	o.Records = r.node
-	_, conn := serve(t, o)
-	r.connect(conn)
+	_, r.conn = serve(t, o)
+	r.connect(r.conn)
 	return r
 }
 
@@ -180,9 +179,22 @@ func TestPolicyGuard(t *testing.T) {
 			purposes("a", noAds+", relationships: [customer]"),
 			purposes("b", noAds+", relationships: [customer]"),
 		}, objects, onePerson, anyScans},
-		{"remove, then add on another kind of channel",
-			[]string{purposes("a", noAds), purposes(), purposes("b", byStatute+byPost)},
+		{"remove, then add with a channel",
+			[]string{purposes("a", noAds), purposes(), purposes("b", noAds+byPost)},
 			objects, onePerson, anyScans},
+		{"remove, then add a duty", []string{
+			purposes("a", noAds), purposes(), purposes("b", byStatute),
+		}, objects, "", noScan},
+		{"remove, add a duty, then give it another basis", []string{
+			purposes("a", noAds), purposes(), purposes("b", byStatute), purposes("b", noAds),
+		}, objects, onePerson, anyScans},
+		{"remove, add advertising, then reclassify it", []string{
+			purposes("a", noAds), purposes(), purposes("b", interest+", direct_marketing: true"),
+			purposes("b", noAds),
+		}, objects, onePerson, anyScans},
+		{"remove, then add without a marketing key", []string{
+			purposes("a", noAds), purposes(), purposes("b", profiling),
+		}, objects, onePerson, anyScans},
 		{"remove, and loosen an older purpose",
 			[]string{purposes("a", noAds, "b", byConsent), purposes("b", noAds)},
 			objects, onePerson, anyScans},
@@ -318,24 +330,118 @@ func TestPolicyGuard(t *testing.T) {
 	}
 }
 
-// TestPolicyGuardAsksOnce checks that a confirmed opt-out doesn't hold up later additions.
-func TestPolicyGuardAsksOnce(t *testing.T) {
+// TestConfirmationCoversOneVersion confirms a needless refusal, and then really renames the
+// purpose.
+func TestConfirmationCoversOneVersion(t *testing.T) {
 	t.Parallel()
 	r := newGuardRig(t)
-	object := func(subject string, at *timestamppb.Timestamp) {
-		e := objection(subject, "a")
-		e.OccurredAt = at
-		r.write(t, e)
+	r.mustPut(t, defaultTenant, purposes("a", noAds+", gpc: objection"))
+	r.write(t, objection(anna, "a"))
+
+	r.wantRefusal(t, defaultTenant, purposes("fraud", noAds), "1 person")
+	r.wantRefusal(t, defaultTenant, purposes("fraud", noAds+", title: Fraud"), "")
+	r.wantRefusal(t, defaultTenant, purposes("fraud", noAds, "b", noAds),
+		"b (after an opt-out of a, which it may replace). It also would ignore opt-outs")
+}
+
+func TestPreviewNamesUnrelatedPermissions(t *testing.T) {
+	t.Parallel()
+	r := newGuardRig(t)
+	const web, app = ", channels: {web: }", ", channels: {app: }"
+	later := []string{
+		"b", byStatute, "c", noAds + app, "d", interest + ", direct_marketing: true",
+		"e", profiling, "f", byConsent + app,
+	}
+	old := []string{"a", noAds + ", profiling_for_marketing: false" + web}
+	r.mustPut(t, defaultTenant, purposes(old...))
+	r.mustPut(t, defaultTenant, purposes(append(old, later...)...))
+
+	unrelatedIn := func(document string) []string {
+		request := &consentv1.PutPolicyRequest{Document: document, ValidateOnly: true}
+		return must[*consentv1.PutPolicyResponse](t)(r.put(t, request)).GetUnrelated()
+	}
+	want := []string{
+		"b doesn't count as a replacement of a/web, because no opt-out can stop it",
+		"c/app doesn't count as a replacement of a/web, because it has another kind of channel",
+		"d doesn't count as a replacement of a/web, because its direct_marketing differs",
+		"e doesn't count as a replacement of a/web, because its profiling_for_marketing differs",
+	}
+	if got := unrelatedIn(purposes(later...)); !slices.Equal(got, want) {
+		t.Errorf("unrelated = %q, want %q", got, want)
 	}
 
-	r.mustPut(t, defaultTenant, purposes("a", noAds+", gpc: objection"))
-	object(anna, ago(time.Hour))
-	r.wantRefusal(t, defaultTenant, purposes("b", noAds), "1 person")
-	r.wantRefusal(t, defaultTenant, purposes("b", noAds, "c", noAds), "")
+	r.mustPut(t, defaultTenant, purposes(later...))
+	if got := unrelatedIn(purposes(later...) + "# A comment.\n"); len(got) > 0 {
+		t.Errorf("unrelated of the next version = %q, want none", got)
+	}
+}
 
-	// Bob uses an old link, so nobody has confirmed that his opt-out is overridden.
-	object("bob", nil)
-	r.wantRefusal(t, defaultTenant, purposes("b", noAds, "c", noAds, "d", noAds), "1 person")
+// TestOrdinaryVersionsPass applies twenty versions of a shop's policy. Somebody has opted out of
+// each purpose that is retired.
+func TestOrdinaryVersionsPass(t *testing.T) {
+	t.Parallel()
+	const (
+		ads      = "bases: [consent], direct_marketing: true"
+		byEmail  = ", channels: {email: }"
+		bySMS    = ", channels: {sms: }"
+		onWeb    = ", channels: {web: }"
+		contract = "bases: [contract], necessary_for_contract: true, direct_marketing: false"
+	)
+	declared := map[string]string{}
+	var refused []int
+	r := newGuardRig(t)
+	for i, changes := range []map[string]string{
+		{
+			"newsletter": ads + byEmail, "raffle": ads + byEmail, "orders": contract + byEmail,
+			"analytics": noAds + onWeb, "recommendations": profiling + onWeb,
+		},
+		{"invoices": byStatute},
+		{"raffle": ""},
+		{"advent": ads + byEmail},
+		{"fraud": noAds},
+		{"advent": ""},
+		{"orders": contract + ", channels: {email: , sms: }"},
+		{"flash_sales": ads + bySMS},
+		{"catalog": interest + ", direct_marketing: true" + byPost},
+		{"flash_sales": ""},
+		{"surveys": byConsent + byEmail},
+		{"newsletter": ads + byEmail + ", title: Our news"},
+		{"returns": contract},
+		{"surveys": ""},
+		{"launch": ads + ", channels: {push: }"},
+		{"catalog": ""},
+		{"warranty": byStatute + byEmail},
+		{"launch": ""},
+		{"analytics": ""},
+		{"loyalty": ads + byEmail},
+	} {
+		for name, settings := range changes {
+			declared[name] = settings
+			if settings == "" {
+				optOut := objection("refuses-" + name)
+				optOut.Scope = &consentv1.Scope{Purposes: []string{name}}
+				r.write(t, optOut)
+				delete(declared, name)
+			}
+		}
+
+		var pairs []string
+		for name, settings := range declared {
+			pairs = append(pairs, name, settings)
+		}
+		request := &consentv1.PutPolicyRequest{Document: purposes(pairs...)}
+		if _, err := r.put(t, request); err != nil {
+			wantError(t, err, codes.FailedPrecondition, "ALLOWS_OPTED_OUT")
+			refused = append(refused, i+1)
+			request.AllowOptedOut = true
+			must[*consentv1.PutPolicyResponse](t)(r.put(t, request))
+		}
+	}
+
+	// The fraud check came later than analytics, and could be its new name.
+	if want := []int{19}; !slices.Equal(refused, want) {
+		t.Errorf("versions that need a confirmation = %v, want %v", refused, want)
+	}
 }
 
 // wantRefusal previews and stores a policy. If want is empty, the policy must need no confirmation.

@@ -18,6 +18,7 @@ type OptOutCheck struct {
 	predecessors    []*predecessor
 	ignoringSignals []string // the permissions that stop honoring a signal
 	changesIDs      bool
+	unrelated       []string // see Unrelated
 
 	records    int64
 	optedOut   int64 // records with any opt-out, counted only if changesIDs is set
@@ -40,11 +41,10 @@ type predecessor struct {
 type link struct {
 	successor
 	decider rules.BatchDecider
-	putAt   consent.Time // when it became a successor; zero in the new policy
 }
 
-func newLink(s successor, putAt consent.Time) *link {
-	l := &link{successor: s, putAt: putAt}
+func newLink(s successor) *link {
+	l := &link{successor: s}
 	l.decider.Reset(s.permission, rules.Question{})
 	return l
 }
@@ -67,7 +67,7 @@ func NewOptOutCheck(
 
 	byVersion := l.predecessors()
 	for _, index := range slices.Sorted(maps.Keys(byVersion)) {
-		base, _, err := l.baseline(history[index].Policy).Replacing(tenant.Policy).Bind(0, names)
+		base, _, err := l.baseline(history[index]).Replacing(tenant.Policy).Bind(0, names)
 		if err != nil {
 			return nil, err
 		}
@@ -83,14 +83,28 @@ func NewOptOutCheck(
 func (c *OptOutCheck) addPredecessor(l *lineage, old *policy.Permission, isLast bool) {
 	p := &predecessor{permission: old}
 	p.decider.Reset(old, rules.Question{})
+
+	wasUnrelated := map[string]bool{}
 	if l.current().Permission(old.Name) == nil {
 		for _, s := range l.successors(old, l.current()) {
-			p.current = append(p.current, newLink(s, l.history[s.since].PutAt))
+			if s.relation == unrelated {
+				wasUnrelated[s.permission.Name] = true
+			} else {
+				p.current = append(p.current, newLink(s))
+			}
 		}
 	}
 
 	for _, s := range l.successors(old, l.next) {
 		next := s.permission
+		if s.relation == unrelated {
+			if isLast && !wasUnrelated[next.Name] && !needsRecordedConsent(next) {
+				c.unrelated = append(c.unrelated, fmt.Sprintf("%s doesn't count as a replacement "+
+					"of %s, because %s", next.Name, old.Name, difference(old, next)))
+			}
+			continue
+		}
+
 		if isLast && p.losesSignalsTo(s, l.next) &&
 			!slices.Contains(c.ignoringSignals, next.Name) {
 			c.ignoringSignals = append(c.ignoringSignals, next.Name)
@@ -106,7 +120,7 @@ func (c *OptOutCheck) addPredecessor(l *lineage, old *policy.Permission, isLast 
 			isExamined = known == nil || mayBeLooser(known.permission, next)
 		}
 		if isExamined {
-			p.next = append(p.next, newLink(s, 0))
+			p.next = append(p.next, newLink(s))
 		}
 	}
 
@@ -143,15 +157,20 @@ func (p *predecessor) losesSignalsTo(s successor, pol *policy.Policy) bool {
 		return true
 	}
 
-	// A current successor that honors the signals is guarded under its own name. One that allows a
-	// use despite them has been confirmed.
+	// A current successor that honors the signals is guarded under its own name. If this one
+	// already allows a use despite them, it has been confirmed.
 	isSettled := slices.ContainsFunc(p.current, func(l *link) bool {
-		return !ignoresSignals(old, l.permission) || !needsRecordedConsent(l.permission)
+		isConfirmed := l.permission.Name == next.Name && !needsRecordedConsent(l.permission)
+		return isConfirmed || !ignoresSignals(old, l.permission)
 	})
 	// Without the key gpc, the signal is an objection to all profiling, which isn't orphaned.
 	isOrphaned := s.relation != later || !old.GPCByDefault
 	return isOrphaned && !isSettled && !needsRecordedConsent(s.permission)
 }
+
+// Unrelated names the permissions that the check skips, although they came later than a removed
+// one. It leaves out those that an earlier version has skipped too.
+func (c *OptOutCheck) Unrelated() []string { return c.unrelated }
 
 // NeedsRecords reports whether the findings depend on the tenant's records. It is false for a new
 // title, and for a new purpose unless a permission was ever removed.
@@ -187,17 +206,10 @@ func (p *predecessor) newlyOverriddenBy(r rules.Record, now consent.Time) *link 
 		return nil
 	}
 
-	// Confirmations aren't stored. But a successor that already overrides an opt-out older than
-	// itself has needed one, and that opt-out must not hold up every later addition.
-	isConfirmed := func(l *link) bool {
-		return p.optedOutAt < l.putAt && p.isOverriddenBy(l, r, now)
-	}
+	// A successor that overrides the opt-out already has been confirmed, but no other one has.
 	for _, s := range p.next {
 		if !p.isOverriddenBy(s, r, now) {
 			continue
-		}
-		if slices.ContainsFunc(p.current, isConfirmed) {
-			return nil
 		}
 		if known := p.currentLink(s.permission.Name); known == nil ||
 			!p.isOverriddenBy(known, r, now) {

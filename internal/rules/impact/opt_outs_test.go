@@ -1,6 +1,7 @@
 package impact
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -66,7 +67,7 @@ func (g *guardedTenant) apply(t *rapid.T, purposes map[string]string) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g.history = append(g.history, Version{Policy: g.Policy, PutAt: now})
+	g.history = append(g.history, g.Policy)
 	return check.Findings()
 }
 
@@ -92,11 +93,14 @@ var anyBases = append(slices.Clip(objectable),
 	"bases: [legal_obligation], statute: AO", "bases: [contract], necessary_for_contract: true")
 
 // TestEveryRenameIsRefused applies random policies. Once the purpose that a person has objected to
-// is gone, nothing may allow them without a refusal on the way.
+// is gone, nothing that could replace it may allow them without a refusal on the way.
 func TestEveryRenameIsRefused(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		g, purposes := newObjector(t)
+		var old string // the last settings of a
 		for range 8 {
+			before := maps.Clone(purposes)
+			old = cmp.Or(before["a"], old)
 			for range rapid.IntRange(1, 2).Draw(t, "edits") {
 				name := rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "purpose")
 				delete(purposes, name)
@@ -110,7 +114,9 @@ func TestEveryRenameIsRefused(t *testing.T) {
 
 			for _, p := range g.Policy.Permissions {
 				isAllowed := rules.Decide(&p, g.record, MostPermissive(), onDay(20)).Allowed
-				if isAllowed && purposes["a"] == "" {
+				isSameVersion := before["a"] != "" && g.isNew(p.Name)
+				mayReplace := isSameVersion || !isExempt(old, purposes[p.Purpose])
+				if isAllowed && purposes["a"] == "" && mayReplace {
 					t.Fatalf("%s allows the objector, want a refusal before that", p.Name)
 				}
 			}
@@ -118,17 +124,26 @@ func TestEveryRenameIsRefused(t *testing.T) {
 	})
 }
 
-// TestOrdinaryChangesPass adds and classifies purposes, at random after a confirmed rename.
+// isNew reports whether only the latest version declares a permission.
+func (g *guardedTenant) isNew(name string) bool {
+	declares := func(p *policy.Policy) bool { return p.Permission(name) != nil }
+	return slices.IndexFunc(g.history, declares) == len(g.history)-1
+}
+
+// isExempt reports whether a purpose with the later settings can't replace one with the old ones.
+func isExempt(old, later string) bool {
+	differIn := func(a, b string) bool {
+		return strings.Contains(old, a) && strings.Contains(later, b) ||
+			strings.Contains(old, b) && strings.Contains(later, a)
+	}
+	return strings.Contains(later, "legal_obligation") || strings.Contains(later, "[contract]") ||
+		differIn("web:", "app:")
+}
+
+// TestOrdinaryChangesPass adds and classifies purposes.
 func TestOrdinaryChangesPass(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		g, purposes := newObjector(t)
-		if rapid.Bool().Draw(t, "renamed") {
-			purposes = map[string]string{"b": drawSettings(t, objectable[:4])}
-			if len(g.apply(t, purposes)) == 0 {
-				t.Fatal("Findings() of a rename is empty, want a refusal")
-			}
-		}
-
 		for range 8 {
 			name := rapid.SampledFrom([]string{"b", "c", "d"}).Draw(t, "purpose")
 			switch settings := purposes[name]; {

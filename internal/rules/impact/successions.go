@@ -6,23 +6,18 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
 )
 
 // An opt-out names a permission, so a new policy can lose it in two ways: the permission gets
 // looser settings, or another name takes its place. Nothing says which name that is, and a rename
 // can take any number of versions. Every permission that came later than a removed one is therefore
-// its successor, however little the two have in common. This file finds them without reading a
-// record, and OptOutCheck then looks for people who are really affected.
-
-// Version is a policy that a tenant has had.
-type Version struct {
-	Policy *policy.Policy
-	PutAt  consent.Time
-}
+// its successor, unless the two differ in kind: see difference. This file finds them without
+// reading a record, and OptOutCheck then looks for people who are really affected.
 
 // History holds a tenant's policy versions, oldest first. The last one is in effect.
-type History []Version
+type History []*policy.Policy
 
 // lifetime holds the indexes of the first and the last version that declare a permission.
 type lifetime struct{ first, last int }
@@ -37,15 +32,15 @@ type lineage struct {
 func newLineage(history History, next *policy.Policy) *lineage {
 	l := &lineage{history: history, next: next, lifetimes: map[string]lifetime{}}
 	for index, version := range history {
-		for i := range version.Policy.Permissions {
-			name := version.Policy.Permissions[i].Name
+		for i := range version.Permissions {
+			name := version.Permissions[i].Name
 			l.lifetimes[name] = lifetime{first: min(l.first(name), index), last: index}
 		}
 	}
 	return l
 }
 
-func (l *lineage) current() *policy.Policy { return l.history[len(l.history)-1].Policy }
+func (l *lineage) current() *policy.Policy { return l.history[len(l.history)-1] }
 
 // first returns the index of the first version that declares a permission. The new policy has the
 // index len(l.history).
@@ -60,7 +55,7 @@ func (l *lineage) first(name string) int {
 // permission that is restored or gets other bases can take over a use, just as a new one can.
 func (l *lineage) added(p *policy.Permission) int {
 	for index, version := range slices.Backward(l.history) {
-		was := version.Policy.Permission(p.Name)
+		was := version.Permission(p.Name)
 		if was == nil || !slices.Equal(was.Bases, p.Bases) || was.TCF != p.TCF {
 			return index + 1
 		}
@@ -76,7 +71,7 @@ func (l *lineage) predecessors() map[int][]string {
 	for name, life := range l.lifetimes {
 		var following *policy.Permission
 		for index := life.last; index >= life.first; index-- {
-			p := l.history[index].Policy.Permission(name)
+			p := l.history[index].Permission(name)
 			if p == nil || (following != nil && hasSameSettings(p, following)) {
 				continue
 			}
@@ -102,17 +97,18 @@ const (
 	replacement
 	// An heir has the same name, or a name to which decisions carry the opt-outs over.
 	heir
+	// An unrelated permission came later, but can't replace the old one: see difference.
+	unrelated
 )
 
 // successor is a permission that may continue an earlier one.
 type successor struct {
 	permission *policy.Permission
 	relation   relation
-	since      int // the index of the first version in which it is a successor
 }
 
-// successors returns the permissions of pol that may continue old. pol is the current or the new
-// policy.
+// successors returns the permissions of pol that may continue old, and the unrelated ones. pol is
+// the current or the new policy.
 func (l *lineage) successors(old *policy.Permission, pol *policy.Policy) (found []successor) {
 	if same := pol.Permission(old.Name); same != nil {
 		return []successor{{permission: same, relation: heir}}
@@ -123,7 +119,7 @@ func (l *lineage) successors(old *policy.Permission, pol *policy.Policy) (found 
 	for i := range pol.Permissions {
 		p := &pol.Permissions[i]
 		first, added := l.first(p.Name), l.added(p)
-		s := successor{permission: p, since: max(added, removed)}
+		s := successor{permission: p}
 
 		// An existing permission that now needs the person's own consent has only become stricter.
 		takesOver := first == removed || (added == removed && !needsRecordedConsent(p))
@@ -134,6 +130,8 @@ func (l *lineage) successors(old *policy.Permission, pol *policy.Policy) (found 
 			s.relation = heir
 		case takesOver:
 			s.relation = replacement
+		case difference(old, p) != "":
+			s.relation = unrelated
 		}
 		found = append(found, s)
 	}
@@ -142,11 +140,35 @@ func (l *lineage) successors(old *policy.Permission, pol *policy.Policy) (found 
 	if slices.ContainsFunc(found, func(s successor) bool { return s.relation == heir }) {
 		found = slices.DeleteFunc(found, func(s successor) bool {
 			bringsPurpose := s.relation == replacement &&
-				!hasPurpose(l.history[life.last].Policy, s.permission.Purpose)
+				!hasPurpose(l.history[life.last], s.permission.Purpose)
 			return s.relation != heir && !bringsPurpose
 		})
 	}
 	return found
+}
+
+// difference says why p can't replace old across versions, or returns "" if it can. A missing
+// channel or marketing key matches any, because a later version may add it.
+func difference(old, p *policy.Permission) string {
+	haveChannels := old.Kind != event.KindNone && p.Kind != event.KindNone
+	switch {
+	case !slices.ContainsFunc(p.Bases, obeysOptOuts):
+		return "no opt-out can stop it"
+	case haveChannels && old.Kind != p.Kind:
+		return "it has another kind of channel"
+	case old.SaysIfMarketing && p.SaysIfMarketing && old.DirectMarketing != p.DirectMarketing:
+		return "its direct_marketing differs"
+	case old.SaysIfProfiling && p.SaysIfProfiling &&
+		old.ProfilingForMarketing != p.ProfilingForMarketing:
+		return "its profiling_for_marketing differs"
+	default:
+		return ""
+	}
+}
+
+func obeysOptOuts(b consent.Basis) bool {
+	return b != consent.BasisContract && b != consent.BasisLegalObligation &&
+		b != consent.BasisVitalInterest
 }
 
 // inherits reports whether decisions apply the opt-outs of the removed permission old to p. They do
@@ -196,8 +218,8 @@ func (l *lineage) baseline(version *policy.Policy) *policy.Policy {
 // wasNeverClassified reports whether a permission lacks its marketing keys, and didn't drop them.
 // Otherwise two versions could turn direct_marketing from true into false unnoticed.
 func (l *lineage) wasNeverClassified(p *policy.Permission) bool {
-	hadKeys := func(version Version) bool {
-		was := version.Policy.Permission(p.Name)
+	hadKeys := func(version *policy.Policy) bool {
+		was := version.Permission(p.Name)
 		return was != nil &&
 			(was.DirectMarketing || (was.ProfilingForMarketing && !p.ProfilingForMarketing))
 	}
@@ -236,6 +258,7 @@ func recordSettings(p policy.Permission) policy.Permission {
 	p.ID, p.PurposeID, p.ChannelID = 0, 0, 0
 	p.SameAddress, p.Former, p.Renamed = nil, nil, nil
 	p.HonoursGPC, p.GPCByDefault = false, false
+	p.SaysIfMarketing, p.SaysIfProfiling = false, false
 	p.Prepared = policy.Prepared{}
 	return p
 }

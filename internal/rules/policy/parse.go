@@ -450,10 +450,11 @@ func (p *parser) addPermissions(drafts []*draft) {
 // MayBeMarketing also determines what replicas store, through SameAddress and the choice among
 // several consents. So its meaning is fixed, and Unclassified covers the remaining purposes.
 func (d *draft) assumeSafeDefaults(reachesPeople bool) {
-	_, saysIfMarketing := d.set["direct_marketing"]
-	_, saysIfProfiling := d.set["profiling_for_marketing"]
-	d.MayBeMarketing = !saysIfMarketing && reachesPeople
-	d.Unclassified = !saysIfMarketing && !saysIfProfiling && !reachesPeople && d.carriesMarketing()
+	_, d.SaysIfMarketing = d.set["direct_marketing"]
+	_, d.SaysIfProfiling = d.set["profiling_for_marketing"]
+	d.MayBeMarketing = !d.SaysIfMarketing && reachesPeople
+	d.Unclassified = !d.SaysIfMarketing && !d.SaysIfProfiling && !reachesPeople &&
+		d.carriesMarketing()
 
 	// Global Privacy Control opts out of targeted advertising.
 	_, saysIfGPC := d.set["gpc"]

@@ -2,17 +2,15 @@ package policy_test
 
 import (
 	"crypto/sha256"
+	"fmt"
 	"hash"
+	"os"
 	"slices"
 	"strings"
-
-	"github.com/consentd/consentd/internal/rules"
-
-	"fmt"
-	"os"
 	"testing"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/rules/version"
@@ -32,9 +30,10 @@ func defaultPermission(
 	return p
 }
 
-// ignoreDefaults skips the fields that TestGPCDefault and TestUnclassified cover.
+// ignoreDefaults skips the fields that TestGPCDefault, TestUnclassified and the tests of the policy
+// guard cover.
 var ignoreDefaults = cmpopts.IgnoreFields(policy.Permission{},
-	"Unclassified", "HonoursGPC", "GPCByDefault")
+	"Unclassified", "HonoursGPC", "GPCByDefault", "SaysIfMarketing", "SaysIfProfiling")
 
 // TestPolicyKeys checks the parsing of every permission key, in a purpose with one channel or none.
 func TestPolicyKeys(t *testing.T) {

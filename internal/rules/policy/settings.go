@@ -32,6 +32,10 @@ type Permission struct {
 
 	Bases []consent.Basis // in policy order; consent is always first if present
 
+	// SaysIfMarketing and SaysIfProfiling are set if the policy has the key direct_marketing, and
+	// profiling_for_marketing, with either value.
+	SaysIfMarketing, SaysIfProfiling bool
+
 	DirectMarketing bool
 	// MayBeMarketing is set if direct_marketing is unset and the purpose has an outbound channel
 	// (see marketingRule).

@@ -9,13 +9,14 @@
 package consentv1
 
 import (
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
+
 	_ "google.golang.org/genproto/googleapis/api/annotations"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
 )
 
 const (
@@ -608,7 +609,11 @@ type PutPolicyResponse struct {
 	AllParametersCompared bool `protobuf:"varint,11,opt,name=all_parameters_compared,json=allParametersCompared,proto3" json:"all_parameters_compared,omitempty"`
 	// With validate_only: why storing the policy without allow_opted_out would fail, or empty. It
 	// never rests on a sample. If there wasn't enough time to read every record, it says that.
-	Refusal       string `protobuf:"bytes,12,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Refusal string `protobuf:"bytes,12,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	// With validate_only, and without allow_opted_out: each permission that came later than a
+	// removed one, but doesn't count as its replacement, and why. The removed one's opt-outs don't
+	// stop it.
+	Unrelated     []string `protobuf:"bytes,13,rep,name=unrelated,proto3" json:"unrelated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -725,6 +730,13 @@ func (x *PutPolicyResponse) GetRefusal() string {
 		return x.Refusal
 	}
 	return ""
+}
+
+func (x *PutPolicyResponse) GetUnrelated() []string {
+	if x != nil {
+		return x.Unrelated
+	}
+	return nil
 }
 
 // RetentionEffects counts the ids that a policy's forget_after would delete now.
@@ -1087,7 +1099,7 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\n" +
 	"permission\x18\x01 \x01(\tB\x03\xe0A\x03R\n" +
 	"permission\x12\x1b\n" +
-	"\x06people\x18\x02 \x01(\x03B\x03\xe0A\x03R\x06people\"\xc2\x04\n" +
+	"\x06people\x18\x02 \x01(\x03B\x03\xe0A\x03R\x06people\"\xe5\x04\n" +
 	"\x11PutPolicyResponse\x12/\n" +
 	"\x06policy\x18\x01 \x01(\v2\x12.consent.v1.PolicyB\x03\xe0A\x03R\x06policy\x12\x1d\n" +
 	"\achanged\x18\x02 \x01(\bB\x03\xe0A\x03R\achanged\x12+\n" +
@@ -1101,7 +1113,8 @@ const file_consent_v1_policy_service_proto_rawDesc = "" +
 	"\tretention\x18\n" +
 	" \x01(\v2\x1c.consent.v1.RetentionEffectsB\x03\xe0A\x03R\tretention\x12;\n" +
 	"\x17all_parameters_compared\x18\v \x01(\bB\x03\xe0A\x03R\x15allParametersCompared\x12\x1d\n" +
-	"\arefusal\x18\f \x01(\tB\x03\xe0A\x03R\arefusal\"\xab\x01\n" +
+	"\arefusal\x18\f \x01(\tB\x03\xe0A\x03R\arefusal\x12!\n" +
+	"\tunrelated\x18\r \x03(\tB\x03\xe0A\x03R\tunrelated\"\xab\x01\n" +
 	"\x10RetentionEffects\x12.\n" +
 	"\x10deleted_subjects\x18\x01 \x01(\x03B\x03\xe0A\x03R\x0fdeletedSubjects\x12(\n" +
 	"\rkept_subjects\x18\x05 \x01(\x03B\x03\xe0A\x03R\fkeptSubjectsJ\x04\b\x02\x10\x03J\x04\b\x03\x10\x04J\x04\b\x04\x10\x05R\x10untimed_consentsR\rheld_subjectsR\n" +

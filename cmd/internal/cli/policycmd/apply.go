@@ -88,6 +88,8 @@ type applyOutput struct {
 
 	// Refusal is set in a dry run if the server would refuse the policy.
 	Refusal string `json:"refusal,omitzero"`
+	// Unrelated names, in a dry run, the permissions that don't count as replacing a removed one.
+	Unrelated []string `json:"unrelated,omitzero"`
 
 	Estimate *estimateOutput `json:"estimate,omitzero"` // set if all counts are estimates
 
@@ -218,6 +220,9 @@ func (out *applyOutput) warnOfEffects(c *cli.Context, reply *consentv1.PutPolicy
 	for _, warning := range append(out.Changes.Warnings(), out.Changes.CountWarnings(reply)...) {
 		c.Messagef("warning: %s", warning)
 	}
+	for _, text := range out.Unrelated {
+		c.Messagef("note: %s", text)
+	}
 	if out.Refusal != "" {
 		c.Messagef("warning: this change would be refused: %s", out.Refusal)
 	}
@@ -326,6 +331,7 @@ func newApplyOutput(reply *consentv1.PutPolicyResponse, dryRun bool) applyOutput
 		Opened:                cli.PeopleOutput(reply.GetOpened()),
 		Retitled:              []retitledOutput{},
 		Refusal:               reply.GetRefusal(),
+		Unrelated:             reply.GetUnrelated(),
 		AllParametersCompared: reply.GetAllParametersCompared(),
 	}
 	if e := reply.GetEstimate(); e != nil {
