@@ -52,7 +52,7 @@
 //
 // An answer may lag behind the newest events by at most the cluster's staleness bound. If a server
 // or the cache can't prove that, the check fails with STALE. [Answer.Age] includes the call's
-// latency, and [Answer.CacheFor] is the time left until the bound is reached.
+// latency, and [Answer.CacheFor] is the time left until the bound is reached, up to 2 s.
 //
 // A client reads its own writes, and its answers never go back in time, because it sends the
 // revision of its last write or of its cache as a session token. With fallbacks, the token also

@@ -25,11 +25,15 @@ func At(v backend.View, now time.Time) (m Moment, fresh bool) {
 	return Moment{Times: v.Interval(now), Age: age, left: v.Bound - age}, fresh
 }
 
+// maxCacheFor limits the reuse of an answer, during which the caller misses opt-outs. A long
+// staleness bound is meant for outages, and must not delay opt-outs on a healthy cluster.
+const maxCacheFor = 2 * time.Second
+
 // CacheFor returns how long an answer may be cached: until the view goes stale or the answer
-// changes, whichever is first. The argument is the time of that change, or zero for never. If
-// clocks disagree, the one furthest ahead counts. A zero result forbids caching.
+// changes, but at most for maxCacheFor. The argument is the time of that change, or zero for never.
+// If clocks disagree, the one furthest ahead counts. A zero result forbids caching.
 func (m *Moment) CacheFor(change consent.Time) time.Duration {
-	left := m.left
+	left := min(m.left, maxCacheFor)
 	if change != 0 {
 		// Subtract 1 ms, because the clock reading was truncated to milliseconds.
 		unchanged := change - m.Times.Latest - 1

@@ -45,3 +45,13 @@ func TestCacheFor(t *testing.T) {
 		})
 	}
 }
+
+func TestCacheForUnderLongBound(t *testing.T) {
+	now := time.Now()
+	view := backend.View{Head: new(backend.Head), FreshAsOf: now, Bound: 30 * time.Second}
+
+	m, fresh := At(view, now.Add(20*time.Second))
+	if got := m.CacheFor(0); got != 2*time.Second || !fresh {
+		t.Errorf("CacheFor() = %s with fresh=%t, want 2s, true", got, fresh)
+	}
+}
