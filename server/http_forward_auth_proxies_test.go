@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/x509"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -157,13 +158,14 @@ func (p proxyExample) start(t *testing.T, consentdURL string, edits ...[]string)
 		args = append(args, local.Replace(arg))
 	}
 	startProxy(t, address, testexec.Command(p.command[0], append(args, path)...))
-	p.awaitFallback(t, config, fallback)
+	p.checkFallback(t, config, fallback)
 	return address
 }
 
-// awaitFallback waits until the proxy's internal route to consentd, if any, is ready. Caddy may
-// open that port after the main one, and Traefik returns 404 until it has loaded its routes.
-func (p proxyExample) awaitFallback(t *testing.T, config, fallback string) {
+// checkFallback waits until the proxy's internal route to consentd, if any, is ready, and checks
+// that it forwards no other path. Caddy may open that port after the main one, and Traefik returns
+// 404 until it has loaded its routes.
+func (p proxyExample) checkFallback(t *testing.T, config, fallback string) {
 	t.Helper()
 	_, port, _ := strings.Cut(fallback, ":")
 	listener := regexp.MustCompile(`127\.[\d.]+:` + port + `\b`).FindString(config)
@@ -171,18 +173,33 @@ func (p proxyExample) awaitFallback(t *testing.T, config, fallback string) {
 		return
 	}
 
-	testwait.For(t, "the fallback of "+p.file, func() bool {
+	get := func(host, path string) (status int, body string) {
 		request := must[*http.Request](t)(http.NewRequestWithContext(t.Context(), http.MethodGet,
-			"http://"+listener+"/healthz", nil))
-		request.Host = "localhost"
-		request.Close = true
+			"http://"+listener+path, nil))
+		request.Host, request.Close = host, true
 		reply, err := http.DefaultClient.Do(request)
 		if err != nil {
-			return false
+			return http.StatusNotFound, ""
 		}
 		defer reply.Body.Close()
-		return reply.StatusCode != http.StatusNotFound
+		return reply.StatusCode, string(must[[]byte](t)(io.ReadAll(reply.Body)))
+	}
+	testwait.For(t, "the fallback of "+p.file, func() bool {
+		status, _ := get("localhost", "/v1/forward-auth?permission=statistics")
+		return status != http.StatusNotFound
 	})
+
+	// consentd would answer with its description of the API, or with an error in JSON.
+	for _, host := range []string{"localhost", "127.0.0.1"} {
+		for _, path := range []string{
+			"/openapi.yaml", "/v1/history", "/v1/forward-auth/../history",
+		} {
+			if status, body := get(host, path); strings.Contains(body, "{") {
+				t.Errorf("GET %s%s on the internal route = %d %.80s, want the proxy's own answer",
+					host, path, status, body)
+			}
+		}
+	}
 }
 
 // visitorStatus sends a visitor's request through the proxy, and returns the HTTP status code.

@@ -10,9 +10,10 @@ http:
       rule: Host(`shop.example`)
       middlewares: [visitor-headers, consent]
       service: shop
+    # Every local user can call this route with Traefik's rights, so it has only one path.
     consent:
       entryPoints: [consent]
-      rule: Host(`127.0.0.1`)
+      rule: Host(`127.0.0.1`) && Path(`/v1/forward-auth`)
       # middlewares: [token] # with --callers
       service: consent
     unanswered:
