@@ -118,6 +118,7 @@ func TestForwardAuthTCString(t *testing.T) {
 		{"very long", anna + cookie + strings.Repeat("A", 40<<10), "SIGNAL_INVALID,CONSENT"},
 		{"many copies", anna + strings.Repeat(cookie+agreed, 50), "CONSENT,CONSENT"},
 		{"too many strings", anna + fiveStrings, "SIGNAL_INVALID,CONSENT"},
+		{"publisher's cookie", anna + "; eupubconsent-v2=" + refused, "SIGNAL_REFUSED,CONSENT"},
 		{"another cookie", anna + "; old-euconsent-v2=" + refused, "CONSENT,CONSENT"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -71,9 +71,13 @@ func (s *recordService) recordForm(
 	var written *consentv1.WriteEventsResponse
 	rejection := validateForm(r, target.now)
 	if rejection == nil {
-		written, rejection = s.writeByContent(ctx, target, events, "")
-		rejection = rpcerror.RenameFields(rejection, formField)
+		// The write has a copy of the evidence for each choice, so check its size first.
+		_, rejection = convert.SubjectEvents(events[:1], target.tenant, target.now)
 	}
+	if rejection == nil {
+		written, rejection = s.writeByContent(ctx, target, events, "")
+	}
+	rejection = rpcerror.RenameFields(rejection, formField)
 
 	// The opt-outs are recorded whatever else is wrong.
 	isComplete := true

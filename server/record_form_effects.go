@@ -144,7 +144,8 @@ func (f *writtenForm) ignored(index uint32) *consentv1.IgnoredConsent {
 
 // verifyConsent returns nil if the consent at index applies, and its permission is allowed.
 func (f *writtenForm) verifyConsent(index uint32, name string) *ineffectiveChoice {
-	answer := f.decide(f.policy.Permission(name))
+	p := f.policy.Permission(name)
+	answer := f.decide(p)
 	ignored := f.ignored(index)
 	if answer.Allowed && ignored != nil {
 		return &ineffectiveChoice{
@@ -164,6 +165,9 @@ func (f *writtenForm) verifyConsent(index uint32, name string) *ineffectiveChoic
 		text += ": " + ignored.GetMessage()
 	} else if !f.mayCheck && f.written.GetEffects()[index] == consentv1.Effect_EFFECT_SUPERSEDED {
 		text += ", because an event that isn't older than submitted_at overrides the consent"
+	}
+	if p != nil && !p.HasBasis(consent.BasisConsent) {
+		text += "; to let a yes allow it, add consent to its bases in the policy"
 	}
 	return &ineffectiveChoice{consentv1.ChoiceProblem_CHOICE_PROBLEM_STILL_DENIED, text}
 }

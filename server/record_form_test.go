@@ -470,3 +470,34 @@ func TestFormWithUndecodableProof(t *testing.T) {
 		}
 	}
 }
+
+// TestOptingInAfterAnObjection sends a yes for a permission with and without the basis consent.
+func TestOptingInAfterAnObjection(t *testing.T) {
+	t.Parallel()
+	r := newGuardRig(t)
+	const ads = "assessment: LIA-1, notice_at_collection: true, direct_marketing: true, bases: "
+	r.mustPut(t, defaultTenant, purposes(
+		"both", ads+"[consent, legitimate_interest]", "interest", ads+"[legitimate_interest]"))
+	objected := objection(anna, "both", "interest")
+	objected.OccurredAt = ago(time.Hour)
+	r.write(t, objected)
+
+	const remedy = "add consent to "
+	namesRemedy := func() bool {
+		request := &consentv1.ExplainRequest{Subject: anna, Permissions: []string{"interest"}}
+		reply := must[*consentv1.ExplainResponse](t)(r.permissions.Explain(background(t), request))
+		return strings.Contains(reply.String(), remedy)
+	}
+	if namesRemedy() {
+		t.Errorf("the explanation says %q before any consent", remedy)
+	}
+
+	if _, err := r.records.RecordForm(background(t), formOf(anna, 0, "both")); err != nil {
+		t.Errorf("RecordForm(both) = %v, want nil", err)
+	}
+	_, err := r.records.RecordForm(background(t), formOf(anna, 0, "interest"))
+	if errorReason(err) != "NO_EFFECT" || !strings.Contains(err.Error(), remedy) || !namesRemedy() {
+		t.Errorf("RecordForm(interest) = %v, want NO_EFFECT, and %q in it and in the explanation",
+			err, remedy)
+	}
+}

@@ -189,14 +189,18 @@ func isCanonicalAddress(address string) bool {
 	return len(address) <= MaxBytes && isAddress(address)
 }
 
+// maxTextBytes limits the text that AddressesIn searches, which takes quadratic time. It leaves
+// room for an unsubscribe link.
+const maxTextBytes = 2 << 10
+
 // AddressesIn extracts and normalizes the email addresses embedded or encoded in id, as in "Bo Li
-// <bo@example.com>", mailto:bo@example.com or bo%40example.com. For any other id, it returns nil
-// without allocating.
+// <bo@example.com>", mailto:bo@example.com or bo%40example.com. For any other id, and for a text
+// of more than 2 KiB, it returns nil without allocating.
 //
 // Such an id has a separate record, which earlier releases may have written. Checks reject the id,
 // because the person's opt-outs are recorded under the bare address.
 func AddressesIn(id string, keepCase bool) (addresses []string) {
-	if isPlain(id, 0) && !strings.HasSuffix(id, ".") {
+	if len(id) > maxTextBytes || (isPlain(id, 0) && !strings.HasSuffix(id, ".")) {
 		return nil
 	}
 

@@ -53,6 +53,10 @@ func (eval *evaluation) remedy(id ruleID, basis consent.Basis) (Remedy, string) 
 		advice += " The confirmation of a later sign-up is ignored, because it may be a replay. " +
 			"If it is real, record it again with its time or the sign-up's reference."
 	}
+	if rule.isOptOut && remedy == RemedyDontContact && eval.lacksConsentBasis() {
+		advice += " The person has consented since, but that overrides this opt-out only if you " +
+			"add consent to the permission's bases in the policy."
+	}
 	if remedy != RemedyUseAnotherChannel {
 		return remedy, advice
 	}
@@ -66,6 +70,14 @@ func (eval *evaluation) remedy(id ruleID, basis consent.Basis) (Remedy, string) 
 		advice += ". Don't send the consent request over this channel"
 	}
 	return remedy, advice + "."
+}
+
+// lacksConsentBasis reports whether a consent follows the latest opt-out, in a permission that
+// doesn't list consent.
+func (eval *evaluation) lacksConsentBasis() bool {
+	latest := eval.facts.latestDenial(eval.permission)
+	return latest != 0 && !eval.permission.HasBasis(consent.BasisConsent) &&
+		eval.hasLaterConsent(latest)
 }
 
 // hasIgnoredSignUp reports whether a consent follows the latest opt-out, and its confirmation is

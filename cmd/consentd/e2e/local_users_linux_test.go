@@ -77,6 +77,16 @@ func TestOtherLocalUser(t *testing.T) {
 		sidecar := clitest.Plain.Sidecar(t, clitest.StartServer(t), "--http-listen", api)
 		checkLocalUsers(t, api, sidecar.Ops, http.StatusForbidden)
 	})
+	t.Run("callers file", func(t *testing.T) {
+		file := clitest.WriteFile(t, "callers.yaml",
+			"callers:\n  app: {token_sha256: "+strings.Repeat("ab", 32)+", roles: [check]}\n")
+		ops := "http://" + clitest.Plain.Replica(t, t.TempDir(), "--callers", file).Ops
+		for uid, want := range map[int]int{0: http.StatusOK, 65534: http.StatusForbidden} {
+			if got := statusAs(t, uid, http.MethodGet, ops+"/debug/settings", ""); got != want {
+				t.Errorf("GET /debug/settings as uid %d = %d, want %d", uid, got, want)
+			}
+		}
+	})
 	t.Run("unauthenticated network access", func(t *testing.T) {
 		api := testnet.FreeAddress(t)
 		replica := clitest.Plain.Replica(t, t.TempDir(), "--http-listen", api,

@@ -16,7 +16,7 @@ func peerUser(fd int) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	return int(peer.Uid), nil
+	return ownIDs().user(peer.Uid)
 }
 
 // lookupTCP finds the client's socket with sock_diag(7), which takes constant time. /proc/net/tcp
@@ -45,7 +45,7 @@ func lookupTCP(conn *net.TCPConn) (int, error) {
 	if found.Inode == 0 || found.State == unix.BPF_TCP_LISTEN {
 		return 0, errNoClient
 	}
-	return int(found.UID), nil
+	return ownIDs().user(found.UID)
 }
 
 // explainMissing returns the cause of an ENOENT, which the kernel returns both for a missing socket

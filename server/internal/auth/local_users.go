@@ -112,8 +112,8 @@ func (g *Gate) LocalRoles(ctx context.Context) callers.Roles {
 func RequireAdmin(adminUsers []int, handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if cause := whyNotAdmin(r.Context(), adminUsers); cause != "" {
-			http.Error(w, "a server without a callers file serves this path only to its own user "+
-				"and root, but "+cause+": send the request as one of them", http.StatusForbidden)
+			http.Error(w, "the server serves this path only to its own user and root, but "+cause+
+				": send the request as one of them", http.StatusForbidden)
 			return
 		}
 		handler.ServeHTTP(w, r)

@@ -14,8 +14,9 @@ import (
 )
 
 // Ids are stored as pseudonyms, but evidence is stored as text, and some of it outlives an erasure.
-// So the evidence must not contain the person's email address. Other ids may appear there: a number
-// such as 1001 identifies nobody outside the caller's database, and can't be told from a form's.
+// So the evidence must not contain the person's email address, and that of a blocking event not
+// their phone number either. Other ids may appear there: a number such as 1001 identifies nobody
+// outside the caller's database, and can't be told from a form's.
 
 // removedAddress replaces an address. It is no longer than any address, so the text stays valid.
 const removedAddress = "***"
@@ -68,8 +69,13 @@ func hasAddress(text string, e *event.SubjectEvent) bool {
 	return withoutAddresses(text, e) != text
 }
 
-// withoutAddresses replaces the email addresses among an event's ids in a text.
+// withoutAddresses replaces the email addresses among an event's ids in a text. In a blocking
+// event, it also replaces a subject that starts like a phone number.
 func withoutAddresses(text string, e *event.SubjectEvent) string {
+	isPhone := strings.HasPrefix(e.Subject, "+") && len(e.Subject) >= len(removedAddress)
+	if isPhone && event.IsBlocking(&e.Event) && !needsExactEvidence(&e.Event) {
+		text = withoutAddress(text, e.Subject)
+	}
 	if !strings.ContainsAny(text, "@%") {
 		return text
 	}
@@ -96,11 +102,12 @@ func withoutAddress(text, address string) string {
 			continue
 		}
 
-		// The address an@example.com isn't in jan@example.com.
+		// The address an@example.com isn't in jan@example.com, but +4930123 is in tel+4930123.
 		previous, _ := utf8.DecodeLastRuneInString(plain[:start])
 		next, _ := utf8.DecodeRuneInString(plain[end:])
 		replaced := text[:offsets[start]] + removedAddress + text[offsets[end]:]
-		if !isAlphanumeric(previous) && !isAlphanumeric(next) && utf8.ValidString(replaced) {
+		beginsHere := !isAlphanumeric(previous) || !strings.Contains(address, "@")
+		if beginsHere && !isAlphanumeric(next) && utf8.ValidString(replaced) {
 			text, end = replaced, start+1
 		}
 	}

@@ -82,3 +82,27 @@ func FuzzWithoutAddress(f *testing.F) {
 		}
 	})
 }
+
+func TestPhoneNumberInEvidence(t *testing.T) {
+	const phone = "+491713920001"
+	for _, tt := range []struct {
+		kind       event.Kind
+		text, want string
+	}{
+		{event.Refused, "forms/" + phone + "/2", "forms/***/2"},
+		{event.Suppressed, "/stop?n=%2B491713920001", "/stop?n=***"},
+		{event.Erased, "tel" + phone, "tel***"},
+		{event.Withdrawn, phone + "7", phone + "7"},
+		{event.Granted, "forms/" + phone, "forms/" + phone},
+		{event.Unsuppressed, "forms/" + phone, "forms/" + phone},
+	} {
+		e := event.SubjectEvent{Subject: phone, Event: event.Event{
+			Kind: tt.kind, Evidence: event.Evidence{Reference: tt.text},
+		}}
+		err := checkAddress(&e)
+		removeAddress(&e)
+		if got := e.Event.Evidence.Reference; err != nil || got != tt.want {
+			t.Errorf("reference of %s = %q with error %v, want %q", tt.kind, got, err, tt.want)
+		}
+	}
+}

@@ -179,8 +179,6 @@ func isAllowed(result *consentv1.CheckResult) bool {
 }
 
 const (
-	// tcCookie is the cookie in which a TCF CMP stores the visitor's TC string.
-	tcCookie = "euconsent-v2"
 	// maxTCStrings limits the checks for one request. A browser sends the cookie once for each
 	// domain and path that has set it.
 	maxTCStrings = 4
@@ -191,7 +189,9 @@ const (
 // tcStrings returns the distinct TC strings in a request's cookies.
 func tcStrings(r *http.Request) []string {
 	var found []string
-	for _, value := range cookieValues(r, tcCookie) {
+	// The TCF leaves the storage to the CMP. These are the usual names.
+	values := append(cookieValues(r, "euconsent-v2"), cookieValues(r, "eupubconsent-v2")...)
+	for _, value := range values {
 		// A cookie's value may be quoted, and a check accepts only UTF-8.
 		value = strings.ToValidUTF8(strings.Trim(value, `"`), "?")
 		if value == "" || slices.Contains(found, value) {

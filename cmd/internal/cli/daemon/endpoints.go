@@ -16,10 +16,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/spf13/cobra"
-
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/api/serveraddr"
 	"github.com/consentd/consentd/internal/lib/certs"
@@ -27,6 +23,9 @@ import (
 	"github.com/consentd/consentd/server/callers"
 	"github.com/consentd/consentd/server/ops"
 	"github.com/consentd/consentd/server/transport"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/spf13/cobra"
 )
 
 // AllowNetworkFlag allows listen addresses that other machines can reach.
@@ -261,6 +260,7 @@ func (f *Endpoints) ServeOps(
 	listener := f.opsListener
 	if f.Security.Callers != nil && isOnNetwork(listener) {
 		o.Callers, listener = f.Security.Callers, f.Security.TLS.Listener(listener)
+		o.AdminUsers = nil // roles take their place
 	}
 
 	handler := ops.NewHandler(o)
@@ -360,10 +360,10 @@ func (f *EndpointConfig) mayListenOnNetwork() bool {
 	return f.AllowNetwork
 }
 
-// adminUsers returns the local users who may read records and administer the server without a
-// callers file, or nil if the user makes no difference.
+// adminUsers returns the local users who may read records and administer the server where it
+// asks for no token, or nil if the user makes no difference.
 func (f *EndpointConfig) adminUsers() []int {
-	if f.Callers != "" || f.AllowNetwork || f.IsDev {
+	if f.Callers == "" && (f.AllowNetwork || f.IsDev) {
 		return nil
 	}
 
@@ -431,7 +431,9 @@ func (f *Endpoints) Secure(peers PeerTLS) (err error) {
 func (f *Endpoints) NewServer(o server.Options) (*server.Server, error) {
 	o.Logger, o.Registerer, o.Callers = f.Log, f.Metrics, f.Security.Callers
 	o.MaxInFlight, o.RequireTenant = int64(f.config.maxInFlight), f.config.RequireTenant
-	o.AdminUsers = f.config.adminUsers()
+	if o.Callers == nil {
+		o.AdminUsers = f.config.adminUsers()
+	}
 	o.StatsHandler = f.tracing.serverHandler()
 	if f.Security.TLS != nil {
 		o.TransportCredentials = f.Security.TLS

@@ -32,6 +32,6 @@ purposes:
         #direct_marketing: true
         #profiling_for_marketing: true
         #gpc: objection
-        #bases: [legitimate_interest]
+        #bases: [consent, legitimate_interest] # with consent, people can opt in again
         #assessment: Where your legitimate interest assessment is filed
         #notice_at_collection: true # if people were informed, including how to opt out
