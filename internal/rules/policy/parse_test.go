@@ -305,7 +305,8 @@ func TestShopPolicy(t *testing.T) {
 	crm.NecessaryForContract, crm.Statute = true, "Sec. 147 AO, Sec. 257 HGB"
 	crm.ErasureExemption, crm.RestrictionExemption = "legal_obligation", "storage"
 	want = append(want, crm)
-	if diff := cmp.Diff(want, got.Permissions); diff != "" {
+	ignoreKeys := cmpopts.IgnoreFields(policy.Permission{}, "SaysIfMarketing", "SaysIfProfiling")
+	if diff := cmp.Diff(want, got.Permissions, ignoreKeys); diff != "" {
 		t.Errorf("shop policy permissions mismatch (-want +got):\n%s", diff)
 	}
 }

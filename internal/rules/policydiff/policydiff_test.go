@@ -30,7 +30,7 @@ func parse(t *testing.T, document string) *policy.Policy {
 var notSettings = []string{
 	"Version", "Warnings", "Undecided", "Name", "Purpose", "Channel", "ID", "PurposeID",
 	"ChannelID", "SameAddress", "Former", "Renamed", "Prepared", "AnyAge", "SaleDayNeeded",
-	"GPCByDefault", "TrustsRecord",
+	"GPCByDefault", "TrustsRecord", "SaysIfMarketing", "SaysIfProfiling",
 }
 
 // variation sets one leaf of a value to one of two contents.
