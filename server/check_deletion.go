@@ -137,9 +137,6 @@ func (s *permissionService) startDeletionCall(
 // matchKey returns the key that all spellings of an id share, or "" if the id names nobody.
 func (c *deletionCall) matchKey(ctx context.Context, id string) (string, error) {
 	form, isValid, err := c.normalize(ctx, id)
-	if len(form) > subjectid.MaxBytes {
-		return form, err
-	}
 	if err != nil || isValid || form == "" {
 		return cmp.Or(subjectid.RestoredForm(form), form), err
 	}

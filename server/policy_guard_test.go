@@ -192,6 +192,14 @@ func TestPolicyGuard(t *testing.T) {
 			purposes("a", noAds), purposes(), purposes("b", interest+", direct_marketing: true"),
 			purposes("b", noAds),
 		}, objects, onePerson, anyScans},
+		{"reclassify, remove, then add the old settings", []string{
+			purposes("a", noAds), purposes("a", interest+", direct_marketing: true"), purposes(),
+			purposes("b", noAds),
+		}, objects, onePerson, anyScans},
+		{"remove, then add advertising on a contract", []string{
+			purposes("a", interest), purposes(),
+			purposes("b", "bases: [contract], necessary_for_contract: true, direct_marketing: true"),
+		}, objects, onePerson, anyScans},
 		{"remove, then add without a marketing key", []string{
 			purposes("a", noAds), purposes(), purposes("b", profiling),
 		}, objects, onePerson, anyScans},
@@ -342,6 +350,19 @@ func TestConfirmationCoversOneVersion(t *testing.T) {
 	r.wantRefusal(t, defaultTenant, purposes("fraud", noAds+", title: Fraud"), "")
 	r.wantRefusal(t, defaultTenant, purposes("fraud", noAds, "b", noAds),
 		"b (after an opt-out of a, which it may replace). It also would ignore opt-outs")
+}
+
+// TestRefusalNamesEveryReplacement checks that an unrelated purpose doesn't hide a real rename.
+func TestRefusalNamesEveryReplacement(t *testing.T) {
+	t.Parallel()
+	r := newGuardRig(t)
+	r.mustPut(t, defaultTenant, purposes("analytics", noAds, "heatmaps", noAds))
+	r.mustPut(t, defaultTenant, purposes("analytics", noAds, "heatmaps", noAds, "errors", noAds))
+	r.write(t, objection(anna, "analytics", "heatmaps"))
+
+	const cause = " (after an opt-out of analytics, heatmaps, which it may replace)"
+	r.wantRefusal(t, defaultTenant, purposes("errors", noAds, "insights", noAds),
+		"1 person who has opted out: errors"+cause+", insights"+cause)
 }
 
 func TestPreviewNamesUnrelatedPermissions(t *testing.T) {

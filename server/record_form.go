@@ -86,7 +86,7 @@ func (s *recordService) recordForm(
 			return rejection
 		}
 
-		events = target.validOptOuts(refusals)
+		events = target.validOptOuts(target.fitToOneWrite(refusals))
 		isComplete = len(events) == len(refusals)
 
 		// A valid opt-out is left out only if the tenant has no room for its name. The rejection
@@ -114,6 +114,22 @@ func (s *recordService) recordForm(
 	outcome.OptOutsRecorded = true
 
 	return cmp.Or(rejection, s.verifyChoices(ctx, target, events, written, outcome))
+}
+
+// fitToOneWrite returns a form's refusals or, if they are too many, those that the policy knows.
+func (t *writeTenant) fitToOneWrite(refusals []*consentv1.Event) []*consentv1.Event {
+	if len(refusals) <= maxEvents || convert.RequirePolicy(t.tenant) != nil {
+		return refusals
+	}
+
+	isKnown := map[string]bool{}
+	for i := range t.tenant.Policy.Permissions {
+		p := &t.tenant.Policy.Permissions[i]
+		isKnown[p.Name], isKnown[p.Purpose] = true, true
+	}
+	return slices.DeleteFunc(slices.Clone(refusals), func(ev *consentv1.Event) bool {
+		return !isKnown[strings.ToLower(ev.GetScope().GetPermissions()[0])]
+	})
 }
 
 // choiceEvents returns one event per permission, so that each choice gets its own effect. They are

@@ -166,8 +166,12 @@ func (f *writtenForm) verifyConsent(index uint32, name string) *ineffectiveChoic
 	} else if !f.mayCheck && f.written.GetEffects()[index] == consentv1.Effect_EFFECT_SUPERSEDED {
 		text += ", because an event that isn't older than submitted_at overrides the consent"
 	}
-	if p != nil && !p.HasBasis(consent.BasisConsent) {
-		text += "; to let a yes allow it, add consent to its bases in the policy"
+
+	// For a caller that may not check, the advice must not depend on the reason.
+	isObjection := answer.Reason == consent.ReasonObjectedMarketing ||
+		answer.Reason == consent.ReasonObjected || answer.Reason == consent.ReasonSuppressed
+	if p != nil && !p.HasBasis(consent.BasisConsent) && (isObjection || !f.mayCheck) {
+		text += "; to let a yes override an objection, add consent to its bases in the policy"
 	}
 	return &ineffectiveChoice{consentv1.ChoiceProblem_CHOICE_PROBLEM_STILL_DENIED, text}
 }

@@ -501,3 +501,17 @@ func TestOptingInAfterAnObjection(t *testing.T) {
 			err, remedy)
 	}
 }
+
+func TestFormWithTooManyRefusals(t *testing.T) {
+	r := newFormRig(t)
+	r.mustSend(t, formOf(anna, 0, "ads"))
+	form := formOf(anna, 0, "-ads")
+	for i := range maxEvents {
+		form.Refused = append(form.Refused, fmt.Sprint("vendor", i))
+	}
+
+	if _, err := r.send(t, "forms", form); errorReason(err) != "INVALID_ARGUMENT" {
+		t.Errorf("RecordForm() = %v, want INVALID_ARGUMENT", err)
+	}
+	r.wantAllowed(t, anna, "ads", false)
+}

@@ -214,10 +214,11 @@ func AddressesIn(id string, keepCase bool) (addresses []string) {
 		found = []string{text}
 	}
 
-	// The @ may be encoded more than once.
-	for strings.IndexByte(text, '@') < 0 {
+	// The @ may be encoded more than once. Give up early on a text that can't be an id.
+	const usualRounds = 4
+	for round := 0; strings.IndexByte(text, '@') < 0; round++ {
 		decoded := unescape(text)
-		if decoded == text {
+		if decoded == text || (round == usualRounds && len(id) > MaxBytes) {
 			return nil
 		}
 		text = decoded

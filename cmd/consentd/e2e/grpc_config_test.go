@@ -7,6 +7,7 @@ import (
 
 	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/test/clitest"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"github.com/consentd/consentd/internal/test/testwait"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -20,6 +21,7 @@ import (
 // TestServiceConfigShowsOtherCluster replaces the cluster behind a sidecar, and calls the sidecar
 // with the service config of docs/grpc.md.
 func TestServiceConfigShowsOtherCluster(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	addr := testnet.FreeAddress(t)
 	policy := clitest.WriteFile(t, "policy.yaml", userPagesPolicy)

@@ -18,13 +18,16 @@ type OptOutCheck struct {
 	predecessors    []*predecessor
 	ignoringSignals []string // the permissions that stop honoring a signal
 	changesIDs      bool
-	unrelated       []string // see Unrelated
+
+	// unrelated holds the removed permissions that another one can't replace, by that one's name
+	// and the reason.
+	unrelated map[[2]string][]string
 
 	records    int64
 	optedOut   int64 // records with any opt-out, counted only if changesIDs is set
 	overridden int64 // records with an opt-out that the new policy overrides
 
-	overriding []string // describes the permissions that override those opt-outs
+	overriding [][2]string // the permissions that override those opt-outs, each with the old one
 }
 
 // predecessor is a permission of an earlier version, with the permissions that may continue it.
@@ -40,7 +43,8 @@ type predecessor struct {
 // link is a successor that is prepared for reading records.
 type link struct {
 	successor
-	decider rules.BatchDecider
+	decider    rules.BatchDecider
+	isReported bool // it is in OptOutCheck.overriding
 }
 
 func newLink(s successor) *link {
@@ -54,7 +58,10 @@ func newLink(s successor) *link {
 func NewOptOutCheck(
 	tenant *policy.Tenant, history History, next *policy.Policy,
 ) (*OptOutCheck, error) {
-	c := &OptOutCheck{changesIDs: tenant.KeepsCase() != next.KeepCase}
+	c := &OptOutCheck{
+		changesIDs: tenant.KeepsCase() != next.KeepCase,
+		unrelated:  map[[2]string][]string{},
+	}
 	if len(history) == 0 {
 		return c, nil
 	}
@@ -99,8 +106,8 @@ func (c *OptOutCheck) addPredecessor(l *lineage, old *policy.Permission, isLast 
 		next := s.permission
 		if s.relation == unrelated {
 			if isLast && !wasUnrelated[next.Name] && !needsRecordedConsent(next) {
-				c.unrelated = append(c.unrelated, fmt.Sprintf("%s doesn't count as a replacement "+
-					"of %s, because %s", next.Name, old.Name, difference(old, next)))
+				key := [2]string{next.Name, l.difference(old.Name, next)}
+				c.unrelated[key] = append(c.unrelated[key], old.Name)
 			}
 			continue
 		}
@@ -170,7 +177,14 @@ func (p *predecessor) losesSignalsTo(s successor, pol *policy.Policy) bool {
 
 // Unrelated names the permissions that the check skips, although they came later than a removed
 // one. It leaves out those that an earlier version has skipped too.
-func (c *OptOutCheck) Unrelated() []string { return c.unrelated }
+func (c *OptOutCheck) Unrelated() (texts []string) {
+	for key, removed := range c.unrelated {
+		texts = append(texts, fmt.Sprintf("%s doesn't count as a replacement of %s, because %s",
+			key[0], listText(removed), key[1]))
+	}
+	slices.Sort(texts)
+	return texts
+}
 
 // NeedsRecords reports whether the findings depend on the tenant's records. It is false for a new
 // title, and for a new purpose unless a permission was ever removed.
@@ -185,19 +199,24 @@ func (c *OptOutCheck) Add(r rules.Record, now consent.Time) {
 		c.optedOut++
 	}
 
+	// Name every pair, because a false alarm could otherwise hide a real rename.
+	isOverridden := false
 	for _, p := range c.predecessors {
-		if s := p.newlyOverriddenBy(r, now); s != nil {
-			c.overridden++
-			if text := describe(p.permission, s.permission); !slices.Contains(c.overriding, text) {
-				c.overriding = append(c.overriding, text)
+		for _, s := range p.newlyOverriddenBy(r, now) {
+			isOverridden = true
+			if !s.isReported {
+				s.isReported = true
+				c.overriding = append(c.overriding, [2]string{s.permission.Name, p.permission.Name})
 			}
-			return
 		}
+	}
+	if isOverridden {
+		c.overridden++
 	}
 }
 
-// newlyOverriddenBy returns a successor in the new policy that overrides an opt-out of p, or nil.
-func (p *predecessor) newlyOverriddenBy(r rules.Record, now consent.Time) *link {
+// newlyOverriddenBy returns the successors in the new policy that override an opt-out of p.
+func (p *predecessor) newlyOverriddenBy(r rules.Record, now consent.Time) (found []*link) {
 	// OptedOutAt omits restrictions, and opt-outs that deny only an unclassified purpose.
 	p.optedOutAt = p.decider.OptedOutAt(r, rules.Instant(now))
 	mayBlock := p.optedOutAt != 0 || r.RestrictedAt() != 0 ||
@@ -213,10 +232,10 @@ func (p *predecessor) newlyOverriddenBy(r rules.Record, now consent.Time) *link 
 		}
 		if known := p.currentLink(s.permission.Name); known == nil ||
 			!p.isOverriddenBy(known, r, now) {
-			return s
+			found = append(found, s)
 		}
 	}
-	return nil
+	return found
 }
 
 // isOverriddenBy reports whether an opt-out denies p, but doesn't stop a successor.
@@ -281,8 +300,8 @@ func decide(
 	return rules.Decide(p, r, q, now)
 }
 
-// maxListed limits the permissions that a finding names.
-const maxListed = 3
+// maxListed limits the permissions that a finding names, because an error must fit in the headers.
+const maxListed = 5
 
 // Findings says how the new policy would override opt-outs, in clauses that follow "the policy".
 // The result is empty if the change is safe.
@@ -293,7 +312,7 @@ func (c *OptOutCheck) Findings() (findings []string) {
 
 	if c.overridden > 0 {
 		findings = append(findings, fmt.Sprintf("would allow %s: %s",
-			optedOutText(c.overridden), listText(c.overriding)))
+			optedOutText(c.overridden), c.overridingText()))
 	}
 
 	if c.changesIDs {
@@ -309,11 +328,23 @@ func (c *OptOutCheck) Findings() (findings []string) {
 	return findings
 }
 
-func describe(old, next *policy.Permission) string {
-	if next.Name == old.Name {
-		return next.Name
+// overridingText names each permission that overrides an opt-out, with those that it may replace.
+func (c *OptOutCheck) overridingText() string {
+	replaced := map[string][]string{}
+	for _, pair := range c.overriding {
+		if next, old := pair[0], pair[1]; !slices.Contains(replaced[next], old) {
+			replaced[next] = append(replaced[next], old)
+		}
 	}
-	return fmt.Sprintf("%s (after an opt-out of %s, which it may replace)", next.Name, old.Name)
+
+	var texts []string
+	for name, old := range replaced {
+		if !slices.Equal(old, []string{name}) {
+			name += fmt.Sprintf(" (after an opt-out of %s, which it may replace)", listText(old))
+		}
+		texts = append(texts, name)
+	}
+	return listText(texts)
 }
 
 func optedOutText(count int64) string {

@@ -130,7 +130,7 @@ func (l *lineage) successors(old *policy.Permission, pol *policy.Policy) (found 
 			s.relation = heir
 		case takesOver:
 			s.relation = replacement
-		case difference(old, p) != "":
+		case l.difference(old.Name, p) != "":
 			s.relation = unrelated
 		}
 		found = append(found, s)
@@ -147,12 +147,26 @@ func (l *lineage) successors(old *policy.Permission, pol *policy.Policy) (found 
 	return found
 }
 
-// difference says why p can't replace old across versions, or returns "" if it can. A missing
-// channel or marketing key matches any, because a later version may add it.
-func difference(old, p *policy.Permission) string {
+// difference says why p can't replace a removed permission across versions, or returns "" if it
+// can. It must differ from each version of that one, because people may have opted out of any.
+func (l *lineage) difference(removed string, p *policy.Permission) (reason string) {
+	for _, version := range l.history {
+		if old := version.Permission(removed); old != nil {
+			if reason = differenceInKind(old, p); reason == "" {
+				return ""
+			}
+		}
+	}
+	return reason
+}
+
+// differenceInKind is difference for one version. A missing channel or marketing key matches any,
+// because a later version may add it.
+func differenceInKind(old, p *policy.Permission) string {
 	haveChannels := old.Kind != event.KindNone && p.Kind != event.KindNone
+	isAdvertising := p.DirectMarketing || p.ProfilingForMarketing // an objection stops every basis
 	switch {
-	case !slices.ContainsFunc(p.Bases, obeysOptOuts):
+	case !isAdvertising && !slices.ContainsFunc(p.Bases, obeysOptOuts):
 		return "no opt-out can stop it"
 	case haveChannels && old.Kind != p.Kind:
 		return "it has another kind of channel"
