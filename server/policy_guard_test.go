@@ -196,6 +196,10 @@ func TestPolicyGuard(t *testing.T) {
 			purposes("a", noAds), purposes("a", interest+", direct_marketing: true"), purposes(),
 			purposes("b", noAds),
 		}, objects, onePerson, anyScans},
+		{"drop the channel, remove, then add on another channel", []string{
+			purposes("a", noAds+", channels: {web: }"), purposes("a", noAds), purposes(),
+			purposes("b", noAds+", channels: {app: }"),
+		}, events{objection(anna, "a/web")}, onePerson, anyScans},
 		{"remove, then add advertising on a contract", []string{
 			purposes("a", interest), purposes(),
 			purposes("b", "bases: [contract], necessary_for_contract: true, direct_marketing: true"),

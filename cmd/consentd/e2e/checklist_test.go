@@ -132,12 +132,12 @@ const checklistProof = " --method web_form --source settings --proof forms/1"
 func runChecks(c *checklistCaller) {
 	c.run("check objector recommendations --fully-consistent", "OBJECTED", cli.ExitDenied)
 
-	// Without --column, the command confirms its choice of the id column with the records.
 	table := clitest.WriteFile(c.T, "audience.csv", "customer_id,city\nobjector,Bonn\n17,Kiel\n")
 	for flags, want := range map[string]string{
 		"": "17\n", "--keep-columns": "customer_id,city\n17,Kiel\n",
 	} {
-		if got := c.run("segment recommendations --in "+table+" "+flags, ""); got != want {
+		command := "segment recommendations --column customer_id --in " + table
+		if got := c.run(command+" "+flags, ""); got != want {
 			c.Errorf("segment %s = %q, want %q", flags, got, want)
 		}
 	}

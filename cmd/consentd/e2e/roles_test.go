@@ -7,9 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cluster"
 	"github.com/consentd/consentd/cmd/internal/cli"
@@ -19,6 +16,8 @@ import (
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server"
 	"github.com/consentd/consentd/server/callers"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 // These callers have the roles that a sidecar and a preference centre need.
@@ -137,7 +136,8 @@ func TestCommandsWithOneRole(t *testing.T) {
 		{"operate", "tenant list", cli.ExitDone, ""},
 		{"check", "segment newsletter/email --in " + list + " --column email -o json", cli.ExitDone,
 			""},
-		{"check-only", "segment newsletter/email --keep-columns --in " + list, cli.ExitDone,
+		{"check-only", "segment newsletter/email --keep-columns --column email --in " + list,
+			cli.ExitDone,
 			"0 unusable"},
 		{"read", "check anna newsletter/email --explain -o json", cli.ExitDenied, ""},
 		{"read", "subject history anna", cli.ExitDone, ""},

@@ -106,7 +106,7 @@ func (c *OptOutCheck) addPredecessor(l *lineage, old *policy.Permission, isLast 
 		next := s.permission
 		if s.relation == unrelated {
 			if isLast && !wasUnrelated[next.Name] && !needsRecordedConsent(next) {
-				key := [2]string{next.Name, l.difference(old.Name, next)}
+				key := [2]string{next.Name, l.difference(old, next)}
 				c.unrelated[key] = append(c.unrelated[key], old.Name)
 			}
 			continue

@@ -1,7 +1,6 @@
 package impact
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -97,10 +96,12 @@ var anyBases = append(slices.Clip(objectable),
 func TestEveryRenameIsRefused(t *testing.T) {
 	testrapid.Check(t, func(t *rapid.T) {
 		g, purposes := newObjector(t)
-		var old string // the last settings of a
+		old := purposes["a"]
+		isOld := func(p policy.Permission) bool { return p.Purpose == "a" }
+		objected := g.Policy.Permissions[slices.IndexFunc(g.Policy.Permissions, isOld)].Name
+
 		for range 8 {
-			before := maps.Clone(purposes)
-			old = cmp.Or(before["a"], old)
+			wasDeclared := g.Policy.Permission(objected) != nil
 			for range rapid.IntRange(1, 2).Draw(t, "edits") {
 				name := rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "purpose")
 				delete(purposes, name)
@@ -114,7 +115,7 @@ func TestEveryRenameIsRefused(t *testing.T) {
 
 			for _, p := range g.Policy.Permissions {
 				isAllowed := rules.Decide(&p, g.record, MostPermissive(), onDay(20)).Allowed
-				isSameVersion := before["a"] != "" && g.isNew(p.Name)
+				isSameVersion := wasDeclared && g.isNew(p.Name)
 				mayReplace := isSameVersion || !isExempt(old, purposes[p.Purpose])
 				if isAllowed && purposes["a"] == "" && mayReplace {
 					t.Fatalf("%s allows the objector, want a refusal before that", p.Name)

@@ -130,7 +130,7 @@ func (l *lineage) successors(old *policy.Permission, pol *policy.Policy) (found 
 			s.relation = heir
 		case takesOver:
 			s.relation = replacement
-		case l.difference(old.Name, p) != "":
+		case l.difference(old, p) != "":
 			s.relation = unrelated
 		}
 		found = append(found, s)
@@ -148,10 +148,18 @@ func (l *lineage) successors(old *policy.Permission, pol *policy.Policy) (found 
 }
 
 // difference says why p can't replace a removed permission across versions, or returns "" if it
-// can. It must differ from each version of that one, because people may have opted out of any.
-func (l *lineage) difference(removed string, p *policy.Permission) (reason string) {
-	for _, version := range l.history {
-		if old := version.Permission(removed); old != nil {
+// can. It must differ from each version of that one, because people may have opted out of any. It
+// must also differ from the later channels of that purpose, which may have inherited the opt-outs.
+func (l *lineage) difference(removed, p *policy.Permission) (reason string) {
+	life := l.lifetimes[removed.Name]
+	for index, version := range l.history {
+		for i := range version.Permissions {
+			old := &version.Permissions[i]
+			mayInherit := old.Purpose == removed.Purpose && old.Name != p.Name &&
+				index > life.last && l.first(old.Name) > life.first
+			if old.Name != removed.Name && !mayInherit {
+				continue
+			}
 			if reason = differenceInKind(old, p); reason == "" {
 				return ""
 			}

@@ -4,11 +4,10 @@ import (
 	"strings"
 	"testing"
 
-	"google.golang.org/grpc"
-
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/internal/test/clitest"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc"
 )
 
 func wantTexts(t *testing.T, stream, got string, want ...string) {
@@ -127,8 +126,11 @@ func TestApplyRefusesToAllowOptedOut(t *testing.T) {
 
 	// Anna gains a permission, but this change overrides none of her opt-outs.
 	const task = "{bases: [public_task], direct_marketing: false}"
-	got = clitest.Ask(t, addr, "policy", "apply",
-		clitest.WriteFile(t, "policy.yaml", "purposes: {new: "+task+", more: "+task+"}"))
+	const duty = "{bases: [legal_obligation], statute: AO, direct_marketing: false}"
+	more := clitest.WriteFile(t, "policy.yaml", "purposes: {new: "+task+", more: "+duty+"}")
+	got = clitest.Ask(t, addr, "policy", "apply", more, "--dry-run")
+	wantTexts(t, "stderr", got.Stderr, "note: more doesn't count as a replacement of ")
+	got = clitest.Ask(t, addr, "policy", "apply", more)
 	wantTexts(t, "stderr", got.Stderr, "warning: 1 person becomes allowed\n")
 	if got.Code != cli.ExitDone || strings.Contains(got.Stderr, "opt-out") {
 		t.Errorf("policy apply of a new purpose = %+v, want success, and no word of opt-outs", got)
