@@ -9,14 +9,13 @@
 package consentv1
 
 import (
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
-
 	_ "google.golang.org/genproto/googleapis/api/annotations"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
 )
 
 const (
@@ -610,9 +609,8 @@ type PutPolicyResponse struct {
 	// With validate_only: why storing the policy without allow_opted_out would fail, or empty. It
 	// never rests on a sample. If there wasn't enough time to read every record, it says that.
 	Refusal string `protobuf:"bytes,12,opt,name=refusal,proto3" json:"refusal,omitempty"`
-	// With validate_only, and without allow_opted_out: each permission that came later than a
-	// removed one, but doesn't count as its replacement, and why. The removed one's opt-outs don't
-	// stop it.
+	// With validate_only, and without allow_opted_out: each permission that came later than a removed
+	// one, but doesn't count as its replacement, and why. The removed one's opt-outs don't stop it.
 	Unrelated     []string `protobuf:"bytes,13,rep,name=unrelated,proto3" json:"unrelated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
