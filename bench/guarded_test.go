@@ -178,6 +178,7 @@ func BenchmarkSegmentPath(b *testing.B) {
 
 // BenchmarkReadIDs measures reading ids from a CSV file, as "consentd segment" does. The baseline
 // is encoding/csv, which only splits the rows.
+// The guard pairs benchmarks with the last release by name, which calls the reader "lists".
 func BenchmarkReadIDs(b *testing.B) {
 	const rows = 20_000
 	text := []byte("user_id,city,score,seen\n")
@@ -194,7 +195,7 @@ func BenchmarkReadIDs(b *testing.B) {
 		_, err := csv.NewReader(bytes.NewReader(text)).ReadAll()
 		return err
 	})
-	runCalls(b, "table", func() error {
+	runCalls(b, "lists", func() error {
 		list, err := table.Open([]string{path}, options)
 		if err != nil {
 			return err
