@@ -33,7 +33,7 @@ func IsUnset(id string) bool { return Placeholder(id) != "" && !IsHiddenDevice(i
 // as in customer-undefined, or be URL-encoded. Some placeholders are also surnames, so they match
 // after a prefix only where a name is implausible: user:null and customer-null match, but
 // jennifer-null doesn't. A valid email address matches only if its local part consists of
-// "undefined". A text that is too long for an id has none.
+// "undefined". A string that is too long for an id has none.
 func Placeholder(id string) string {
 	if len(id) > MaxBytes {
 		return ""

@@ -194,7 +194,7 @@ func isCanonicalAddress(address string) bool {
 const maxTextBytes = 2 << 10
 
 // AddressesIn extracts and normalizes the email addresses embedded or encoded in id, as in "Bo Li
-// <bo@example.com>", mailto:bo@example.com or bo%40example.com. For any other id, and for a text
+// <bo@example.com>", mailto:bo@example.com or bo%40example.com. For any other id, and for a string
 // of more than 2 KiB, it returns nil without allocating.
 //
 // Such an id has a separate record, which earlier releases may have written. Checks reject the id,
@@ -214,7 +214,7 @@ func AddressesIn(id string, keepCase bool) (addresses []string) {
 		found = []string{text}
 	}
 
-	// The @ may be encoded more than once. Give up early on a text that can't be an id.
+	// The @ may be encoded more than once. Give up early on a string that can't be an id.
 	const usualRounds = 4
 	for round := 0; strings.IndexByte(text, '@') < 0; round++ {
 		decoded := unescape(text)

@@ -189,7 +189,7 @@ type Shape struct {
 	hasLower, hasUpper, HasDigit, hasOther bool
 }
 
-// ShapeOf returns the shape of a text.
+// ShapeOf returns the shape of a string.
 func ShapeOf(text string) Shape {
 	return Shape{
 		length:   len(text),

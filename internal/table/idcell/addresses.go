@@ -136,7 +136,7 @@ func isAddress(text string) bool {
 		!strings.ContainsFunc(text, unicode.IsSpace)
 }
 
-// IsPlainAddress reports whether a text is a single e-mail address that consists only of letters,
+// IsPlainAddress reports whether text is a single e-mail address that consists only of letters,
 // digits and the characters ._%+-@.
 func IsPlainAddress(text string) bool {
 	name, host, _ := strings.Cut(text, "@")

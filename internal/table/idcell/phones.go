@@ -313,7 +313,7 @@ func phoneDigits(text string) string {
 	return phonenumbers.NormalizeDigitsOnly(text)
 }
 
-// IsNumber reports whether a text has digits, and nothing else.
+// IsNumber reports whether a string has digits, and nothing else.
 func IsNumber(text string) bool { return text != "" && strings.Trim(text, "0123456789") == "" }
 
 // phoneInText matches phone numbers in free text, including masked digits such as XXXX.

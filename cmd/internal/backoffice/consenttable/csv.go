@@ -24,7 +24,7 @@ type csvReader struct {
 
 var errNoColumn = errors.New("no column")
 
-// recordSource is the records of a text or a sheet, from the header on.
+// recordSource is the records of a text file or a sheet, from the header on.
 type recordSource interface {
 	table.RecordSource
 	FirstLine() string // see textfile.Records

@@ -44,7 +44,8 @@ var (
 
 // dependsOnColumn reports whether the other times of a file decide how to read a cell.
 func dependsOnColumn(cell string) bool {
-	isISO := len(cell) > 4 && cell[4] == '-' && cell[2] != '-' && cell[1] != '-'
+	// Skip the regular expressions for the usual case, which starts with a year and a hyphen.
+	isISO := strings.IndexByte(cell, '-') == len("2006")
 	return !isISO && (unorderedDate.MatchString(cell) || serialDate.MatchString(cell))
 }
 
