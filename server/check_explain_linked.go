@@ -10,7 +10,6 @@ import (
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
 // Linked ids share opt-outs but not consents. Suppose Anna consents to personalized ads under her
@@ -24,6 +23,17 @@ type linkedID struct {
 	record    rules.Record // includes the blocking events of the request's aliases
 }
 
+// linkedField returns the name of a field with which r asks about the person's other ids, or "".
+func linkedField(r *consentv1.ExplainRequest) string {
+	switch {
+	case r.GetWithLinkedIds():
+		return "with_linked_ids"
+	case r.GetWithOtherIds():
+		return "with_other_ids"
+	}
+	return ""
+}
+
 // readLinkedIDs loads the records of the subject's linked ids into x, if the request asks for them.
 // It reads them as of the given time (event.MaxTime for the present). The aliases' records must
 // be from the same time.
@@ -33,10 +43,6 @@ func (s *permissionService) readLinkedIDs(
 ) error {
 	if !r.GetWithLinkedIds() {
 		return nil
-	}
-	if len(r.GetSuppose()) > 0 {
-		return rpcerror.Invalid("suppose", "can't be combined with with_linked_ids: to preview "+
-			"the effect on linked ids, call WriteEvents with validate_only and compare")
 	}
 
 	records, err := s.Records.LinkedRecords(ctx, x.tenant, x.person.IDs[0], at)
@@ -75,4 +81,28 @@ func (x *explainer) allowedLinked(p *policy.Permission) (allowed []*consentv1.Li
 		}
 	}
 	return allowed
+}
+
+// otherIDs returns the person's other ids, with the events that they share with the subject.
+func (x *explainer) otherIDs() (list []*consentv1.OtherID) {
+	for other, name := range othersIn(x.aliases, x.today) {
+		erasedAt := other.Own.ErasedAt()
+		id := &consentv1.OtherID{Erased: erasedAt != 0 && erasedAt >= other.Own.Newest()}
+
+		for _, ev := range ownCandidates(other.Events) {
+			if concernsOtherIDs(&ev.Event) {
+				ev.id, ev.name = other.ID, name
+				id.Events = append(id.Events, x.protoPersonEvent(ev))
+			}
+		}
+		list = append(list, id)
+	}
+	return list
+}
+
+// concernsOtherIDs reports whether an event may deny under the person's other ids, or lifts such an
+// event. Bounces and their ends apply to only one id.
+func concernsOtherIDs(ev *event.Event) bool {
+	liftsShared := ev.Kind.Lifts() && ev.Kind != event.Deliverable
+	return ev.Kind.IsShared() || liftsShared || ev.Kind == event.AttributesSet
 }

@@ -144,6 +144,7 @@ func (s *permissionService) readPast(
 	}
 	x.moment.Times = rules.Instant(question.at)
 
+	x.today = today[:p.N]
 	x.hindsight = x.withRecords(hindsight[:p.N])
 	if question.byNewestPolicy {
 		x.recordedThen = x.withRecords(recordedThen[:p.N])
