@@ -31,6 +31,7 @@ marketing_without_consent:
 
 purposes:
   newsletter:
+    title: {en: Newsletter, de: Newsletter} # for letters and the console
     description: Our own offers
     direct_marketing: true
     channels:
@@ -63,6 +64,7 @@ purposes:
 {{- end}}
 
   order_messages:
+    title: {en: Order messages, de: Nachrichten zu Bestellungen}
     description: Confirmations and delivery dates, without a line of advertising
     direct_marketing: false
     bases: [contract]
@@ -70,6 +72,7 @@ purposes:
     channels: {email: , sms: }
 
   statistics:
+    title: {en: Statistics, de: Statistik}
     description: Counts visits with cookies
     direct_marketing: false
     terminal_equipment: true
