@@ -400,7 +400,7 @@ func TestRowsAreComplete(t *testing.T) {
 }
 
 func (s Sentences) all() []string {
-	return slices.Concat(s.Person[:], s.Staff[:], s.Report[:])
+	return slices.Concat(s.Person[:], s.Staff[:], s.Past[:])
 }
 
 // TestDecidingOmitsRedundantEvents lists a revocation before the objection that it revokes. The two

@@ -9,9 +9,9 @@ import (
 // that reason.
 type Sentences struct {
 	Person, Staff LocalizedText
-	// Report is the wording for a supervisory authority. It follows "Yes:" or "No:", and fits both
-	// current and past decisions. %s is a placeholder for the time of the consent or opt-out.
-	Report LocalizedText
+	// Past explains a decision about an earlier time, to the person and to staff alike. It must
+	// stay true whatever has been recorded since.
+	Past LocalizedText
 }
 
 // LocalizedText holds the English and German versions of a string.
@@ -53,8 +53,8 @@ var ruleSentences = [ruleCount]struct {
 				"Sie sind unter 18 und davor geschützt."},
 			Staff: LocalizedText{"Under 18, and protected from this.",
 				"Unter 18 und davor geschützt."},
-			Report: LocalizedText{"under 18, and protected from this",
-				"unter 18 und davor geschützt"},
+			Past: LocalizedText{"The person was under 18, and protected from this.",
+				"Die Person war unter 18 und davor geschützt."},
 		},
 	},
 	ruleSpecialAds: {
@@ -64,8 +64,8 @@ var ruleSentences = [ruleCount]struct {
 				"Es braucht heikle Daten, etwa zu Gesundheit oder Glaube, und nichts erlaubt das."},
 			Staff: LocalizedText{"Sensitive data, such as health or belief, and nothing allows their use.",
 				"Heikle Daten wie Gesundheit oder Glaube, und nichts erlaubt ihre Nutzung."},
-			Report: LocalizedText{"it needs sensitive data, and nothing allows that",
-				"es braucht heikle Daten, und nichts erlaubt das"},
+			Past: LocalizedText{"It needed sensitive data, and nothing allowed that.",
+				"Es brauchte heikle Daten, und nichts erlaubte das."},
 		},
 	},
 	ruleErased: {
@@ -74,8 +74,7 @@ var ruleSentences = [ruleCount]struct {
 			Person: LocalizedText{"Your data was erased.", "Ihre Daten wurden gelöscht."},
 			Staff: LocalizedText{"Was erased, and nothing newer is recorded.",
 				"Wurde gelöscht, und nichts Neueres ist erfasst."},
-			Report: LocalizedText{"the data was erased %s, and nothing newer is recorded",
-				"die Daten wurden %s gelöscht, und nichts Neueres ist erfasst"},
+			Past: LocalizedText{"The data had been erased.", "Die Daten waren gelöscht worden."},
 		},
 	},
 	ruleSuppressed: {
@@ -83,8 +82,8 @@ var ruleSentences = [ruleCount]struct {
 		says: Sentences{
 			Person: LocalizedText{"You want no advertising.", "Sie möchten keine Werbung."},
 			Staff:  LocalizedText{"Is on the suppression list.", "Steht auf der Sperrliste."},
-			Report: LocalizedText{"the person was put on the suppression list %s",
-				"die Person wurde %s auf die Sperrliste gesetzt"},
+			Past: LocalizedText{"An entry in the suppression list applied.",
+				"Es galt ein Eintrag in der Sperrliste."},
 		},
 	},
 	ruleRestricted: {
@@ -94,8 +93,8 @@ var ruleSentences = [ruleCount]struct {
 				"Die Nutzung Ihrer Daten ist eingeschränkt."},
 			Staff: LocalizedText{"Processing is restricted.",
 				"Die Verarbeitung ist eingeschränkt."},
-			Report: LocalizedText{"the use of the data was restricted %s",
-				"die Nutzung der Daten wurde %s eingeschränkt"},
+			Past: LocalizedText{"The use of the data was restricted.",
+				"Die Nutzung der Daten war eingeschränkt."},
 		},
 	},
 	ruleObjectedMarketing: {
@@ -104,8 +103,8 @@ var ruleSentences = [ruleCount]struct {
 			Person: LocalizedText{"You objected to advertising.",
 				"Sie haben der Werbung widersprochen."},
 			Staff: LocalizedText{"Objected to marketing.", "Hat der Werbung widersprochen."},
-			Report: LocalizedText{"the person objected to advertising %s",
-				"die Person hat %s der Werbung widersprochen"},
+			Past: LocalizedText{"An objection to advertising applied.",
+				"Es galt ein Widerspruch gegen Werbung."},
 		},
 	},
 	ruleUndeliverable: {
@@ -114,8 +113,8 @@ var ruleSentences = [ruleCount]struct {
 			Person: LocalizedText{"We can't reach you at this address or number.",
 				"Unter dieser Adresse oder Nummer erreichen wir Sie nicht."},
 			Staff: LocalizedText{"Is recorded as undeliverable.", "Ist als unzustellbar erfasst."},
-			Report: LocalizedText{"the address or number was recorded as undeliverable %s",
-				"die Adresse oder Nummer wurde %s als unzustellbar erfasst"},
+			Past: LocalizedText{"The address or number was undeliverable.",
+				"Die Adresse oder Nummer war unzustellbar."},
 		},
 	},
 	ruleSignalRefused: {
@@ -124,8 +123,8 @@ var ruleSentences = [ruleCount]struct {
 				"Ihr Browser oder Ihre App lehnt es ab."},
 			Staff: LocalizedText{"The browser or app refuses it.",
 				"Der Browser oder die App lehnt es ab."},
-			Report: LocalizedText{"the browser or app refuses it",
-				"der Browser oder die App lehnt es ab"},
+			Past: LocalizedText{"The browser or app refused it.",
+				"Der Browser oder die App lehnte es ab."},
 		},
 	},
 	ruleSignalObjected: {
@@ -134,8 +133,8 @@ var ruleSentences = [ruleCount]struct {
 				"Ihr Browser oder Ihre App widerspricht."},
 			Staff: LocalizedText{"The browser or app objects to it.",
 				"Der Browser oder die App widerspricht."},
-			Report: LocalizedText{"the browser or app objects to it",
-				"der Browser oder die App widerspricht"},
+			Past: LocalizedText{"The browser or app objected to it.",
+				"Der Browser oder die App widersprach."},
 		},
 	},
 	ruleSignalInvalid: {
@@ -144,8 +143,8 @@ var ruleSentences = [ruleCount]struct {
 				"Ihr Browser oder Ihre App hat nicht eindeutig geantwortet."},
 			Staff: LocalizedText{"The browser or app gave no clear answer.",
 				"Der Browser oder die App hat nicht eindeutig geantwortet."},
-			Report: LocalizedText{"the browser or app gave no clear answer",
-				"der Browser oder die App hat nicht eindeutig geantwortet"},
+			Past: LocalizedText{"The browser or app gave no clear answer.",
+				"Der Browser oder die App hat nicht eindeutig geantwortet."},
 		},
 	},
 	ruleWithdrawn: {
@@ -153,8 +152,7 @@ var ruleSentences = [ruleCount]struct {
 		says: Sentences{
 			Person: LocalizedText{"You opted out.", "Sie haben sich davon abgemeldet."},
 			Staff:  LocalizedText{"Opted out.", "Hat sich abgemeldet."},
-			Report: LocalizedText{"the consent was withdrawn %s",
-				"die Einwilligung wurde %s widerrufen"},
+			Past:   LocalizedText{"An opt-out applied.", "Es galt eine Abmeldung."},
 		},
 	},
 	ruleRefused: {
@@ -162,8 +160,7 @@ var ruleSentences = [ruleCount]struct {
 		says: Sentences{
 			Person: LocalizedText{"You refused.", "Sie haben abgelehnt."},
 			Staff:  LocalizedText{"Was asked, and refused.", "Wurde gefragt und hat abgelehnt."},
-			Report: LocalizedText{"the person was asked, and refused %s",
-				"die Person wurde gefragt und hat %s abgelehnt"},
+			Past:   LocalizedText{"A refusal applied.", "Es galt eine Ablehnung."},
 		},
 	},
 	ruleObjected: {
@@ -173,8 +170,8 @@ var ruleSentences = [ruleCount]struct {
 				"Sie haben dieser Nutzung Ihrer Daten widersprochen."},
 			Staff: LocalizedText{"Objected to this use of the data.",
 				"Hat dieser Verwendung widersprochen."},
-			Report: LocalizedText{"the person objected to this %s",
-				"die Person hat dem %s widersprochen"},
+			Past: LocalizedText{"An objection to this use applied.",
+				"Es galt ein Widerspruch gegen diese Nutzung."},
 		},
 	},
 	ruleAutomated: {
@@ -183,8 +180,8 @@ var ruleSentences = [ruleCount]struct {
 				"Eine Maschine allein würde über Sie entscheiden, und nichts erlaubt das."},
 			Staff: LocalizedText{"A machine alone would decide, and nothing allows that.",
 				"Eine Maschine allein würde entscheiden, und nichts erlaubt das."},
-			Report: LocalizedText{"a machine alone would decide, and nothing allows that",
-				"eine Maschine allein würde entscheiden, und nichts erlaubt das"},
+			Past: LocalizedText{"A machine alone would have decided, and nothing allowed that.",
+				"Eine Maschine allein hätte entschieden, und nichts erlaubte das."},
 		},
 	},
 	ruleTerminal: {
@@ -193,8 +190,8 @@ var ruleSentences = [ruleCount]struct {
 				"Es liest von Ihrem Gerät, und dafür liegt uns keine Einwilligung vor."},
 			Staff: LocalizedText{"Reads from the device, which needs consent.",
 				"Liest vom Gerät, und das braucht eine Einwilligung."},
-			Report: LocalizedText{"it reads from the device, which needs consent",
-				"es liest vom Gerät, und das braucht eine Einwilligung"},
+			Past: LocalizedText{"It read from the device, which needed consent.",
+				"Es las vom Gerät, und das brauchte eine Einwilligung."},
 		},
 	},
 	ruleUnderAge: {
@@ -208,9 +205,9 @@ var ruleSentences = [ruleCount]struct {
 			Staff: LocalizedText{"Too young to agree alone, and no guardian did.",
 				"Zu jung, um allein einzuwilligen, und die Sorgeberechtigten haben " +
 					"nicht zugestimmt."},
-			Report: LocalizedText{"too young to agree alone, and no guardian did",
-				"zu jung, um allein einzuwilligen, und die Sorgeberechtigten haben " +
-					"nicht zugestimmt"},
+			Past: LocalizedText{"The person was too young to agree alone, and no guardian had.",
+				"Die Person war zu jung, um allein einzuwilligen, und die Sorgeberechtigten " +
+					"hatten nicht zugestimmt."},
 		},
 	},
 	ruleCountry: {
@@ -219,8 +216,8 @@ var ruleSentences = [ruleCount]struct {
 				"Werbung auf diesem Weg braucht Ihre Einwilligung."},
 			Staff: LocalizedText{"Advertising this way needs consent.",
 				"Werbung auf diesem Weg braucht eine Einwilligung."},
-			Report: LocalizedText{"advertising this way needs consent",
-				"Werbung auf diesem Weg braucht eine Einwilligung"},
+			Past: LocalizedText{"Advertising this way needed consent.",
+				"Werbung auf diesem Weg brauchte eine Einwilligung."},
 		},
 	},
 	ruleNoCustomer: {
@@ -229,10 +226,8 @@ var ruleSentences = [ruleCount]struct {
 				"Uns liegt keine Einwilligung vor, und die Regeln für Kunden sind nicht erfüllt."},
 			Staff: LocalizedText{"Something is missing for writing to an existing customer.",
 				"Etwas fehlt, um Bestandskunden anzuschreiben."},
-			Report: LocalizedText{"no consent is recorded, and something is missing for " +
-				"writing to a customer",
-				"keine Einwilligung ist erfasst, und für Nachrichten an Bestandskunden " +
-					"fehlt etwas"},
+			Past: LocalizedText{"The conditions for writing to a customer weren't met.",
+				"Die Bedingungen für Nachrichten an Bestandskunden waren nicht erfüllt."},
 		},
 	},
 	ruleUndocumented: {
@@ -241,8 +236,8 @@ var ruleSentences = [ruleCount]struct {
 				"Unser Interesse ist nicht dokumentiert."},
 			Staff: LocalizedText{"The interest isn't documented.",
 				"Das Interesse ist nicht dokumentiert."},
-			Report: LocalizedText{"the interest isn't documented",
-				"das Interesse ist nicht dokumentiert"},
+			Past: LocalizedText{"The interest wasn't documented.",
+				"Das Interesse war nicht dokumentiert."},
 		},
 	},
 	ruleNoRelationship: {
@@ -251,8 +246,10 @@ var ruleSentences = [ruleCount]struct {
 				"Es ist für andere, etwa für Kunden."},
 			Staff: LocalizedText{"Isn't a customer, as far as is recorded.",
 				"Keine Kundenbeziehung ist erfasst."},
-			Report: LocalizedText{"no customer relationship is recorded",
-				"keine Kundenbeziehung ist erfasst"},
+			Past: LocalizedText{"It needed a relationship, such as that of a customer, which " +
+				"isn't recorded for that time.",
+				"Es brauchte eine Beziehung, etwa eine Kundenbeziehung, die für diese Zeit " +
+					"nicht erfasst ist."},
 		},
 	},
 	ruleNoConsent: {
@@ -260,8 +257,9 @@ var ruleSentences = [ruleCount]struct {
 		says: Sentences{
 			Person: LocalizedText{"We have no record of your consent.",
 				"Uns liegt keine Einwilligung von Ihnen vor."},
-			Staff:  LocalizedText{"No consent is recorded.", "Keine Einwilligung ist erfasst."},
-			Report: LocalizedText{"no consent is recorded", "keine Einwilligung ist erfasst"},
+			Staff: LocalizedText{"No consent is recorded.", "Keine Einwilligung ist erfasst."},
+			Past: LocalizedText{"No consent that applied at that time is recorded.",
+				"Es ist keine Einwilligung erfasst, die damals galt."},
 		},
 	},
 	ruleRequested: {
@@ -271,8 +269,8 @@ var ruleSentences = [ruleCount]struct {
 				"Sie wurden gefragt und haben noch nicht geantwortet."},
 			Staff: LocalizedText{"Was asked, and hasn't answered yet.",
 				"Wurde gefragt und hat noch nicht geantwortet."},
-			Report: LocalizedText{"the person was asked %s, and didn't answer",
-				"die Person wurde %s gefragt und hat nicht geantwortet"},
+			Past: LocalizedText{"A request for consent was still unanswered.",
+				"Eine Bitte um Einwilligung war noch unbeantwortet."},
 		},
 	},
 	ruleInvalidated: {
@@ -281,8 +279,8 @@ var ruleSentences = [ruleCount]struct {
 			Person: LocalizedText{"The recorded consent doesn't apply.",
 				"Die erfasste Einwilligung gilt nicht."},
 			Staff: LocalizedText{"The consent doesn't apply.", "Die Einwilligung gilt nicht."},
-			Report: LocalizedText{"the recorded consent doesn't apply",
-				"die erfasste Einwilligung gilt nicht"},
+			Past: LocalizedText{"The recorded consent didn't apply.",
+				"Die erfasste Einwilligung galt nicht."},
 		},
 	},
 	ruleUnproven: {
@@ -290,8 +288,9 @@ var ruleSentences = [ruleCount]struct {
 		says: Sentences{
 			Person: LocalizedText{"We can't prove that you agreed.",
 				"Wir können nicht belegen, dass Sie zugestimmt haben."},
-			Staff:  LocalizedText{"Nothing proves the consent.", "Nichts belegt die Einwilligung."},
-			Report: LocalizedText{"nothing proves the consent", "nichts belegt die Einwilligung"},
+			Staff: LocalizedText{"Nothing proves the consent.", "Nichts belegt die Einwilligung."},
+			Past: LocalizedText{"No sufficient proof of the consent is recorded for that time.",
+				"Für diese Zeit ist kein ausreichender Nachweis der Einwilligung erfasst."},
 		},
 	},
 	ruleUnconfirmed: {
@@ -301,8 +300,8 @@ var ruleSentences = [ruleCount]struct {
 				"Uns liegt keine Bestätigung von Ihnen vor."},
 			Staff: LocalizedText{"The subscription wasn't confirmed.",
 				"Die Anmeldung wurde nicht bestätigt."},
-			Report: LocalizedText{"the consent given %s wasn't confirmed",
-				"die %s erteilte Einwilligung wurde nicht bestätigt"},
+			Past: LocalizedText{"The consent needed a valid confirmation, and had none.",
+				"Die Einwilligung brauchte eine gültige Bestätigung und hatte keine."},
 		},
 	},
 	ruleNotYetValid: {
@@ -312,8 +311,8 @@ var ruleSentences = [ruleCount]struct {
 				"Ihre Einwilligung gilt erst ab einem späteren Tag."},
 			Staff: LocalizedText{"The consent starts on a later day.",
 				"Die Einwilligung gilt erst ab einem späteren Tag."},
-			Report: LocalizedText{"the consent only starts on a later day",
-				"die Einwilligung gilt erst ab einem späteren Tag"},
+			Past: LocalizedText{"The consent only started on a later day.",
+				"Die Einwilligung galt erst ab einem späteren Tag."},
 		},
 	},
 	ruleExpired: {
@@ -321,8 +320,7 @@ var ruleSentences = [ruleCount]struct {
 		says: Sentences{
 			Person: LocalizedText{"Your consent has expired.", "Ihre Einwilligung ist abgelaufen."},
 			Staff:  LocalizedText{"The consent has expired.", "Die Einwilligung ist abgelaufen."},
-			Report: LocalizedText{"the consent given %s has expired",
-				"die %s erteilte Einwilligung ist abgelaufen"},
+			Past:   LocalizedText{"The consent had expired.", "Die Einwilligung war abgelaufen."},
 		},
 	},
 	ruleDormant: {
@@ -332,8 +330,8 @@ var ruleSentences = [ruleCount]struct {
 				"Wir haben Ihre Einwilligung zu lange nicht genutzt."},
 			Staff: LocalizedText{"The consent wasn't used for too long.",
 				"Die Einwilligung wurde zu lange nicht genutzt."},
-			Report: LocalizedText{"the consent given %s wasn't used for too long",
-				"die %s erteilte Einwilligung wurde zu lange nicht genutzt"},
+			Past: LocalizedText{"The consent hadn't been used for too long.",
+				"Die Einwilligung war zu lange nicht genutzt worden."},
 		},
 	},
 	ruleOutdated: {
@@ -343,8 +341,8 @@ var ruleSentences = [ruleCount]struct {
 				"Was wir Ihnen bei der Einwilligung gesagt haben, reicht heute nicht mehr."},
 			Staff: LocalizedText{"Agreed to a notice that is out of date.",
 				"Hat einem Hinweis zugestimmt, der heute zu wenig sagt."},
-			Report: LocalizedText{"the consent given %s rests on a notice that is out of date",
-				"die %s erteilte Einwilligung beruht auf einem Hinweis, der zu wenig sagt"},
+			Past: LocalizedText{"The consent rested on a notice that was out of date.",
+				"Die Einwilligung beruhte auf einem Hinweis, der zu wenig sagte."},
 		},
 	},
 	ruleConsent: {
@@ -353,7 +351,7 @@ var ruleSentences = [ruleCount]struct {
 			Person: LocalizedText{"You agreed.", "Sie haben zugestimmt."},
 			Staff: LocalizedText{"Gave consent, with all that it needs.",
 				"Die Einwilligung liegt vor, mit allem, was dazugehört."},
-			Report: LocalizedText{"consent was given %s", "die Einwilligung wurde %s erteilt"},
+			Past: LocalizedText{"A consent applied.", "Es galt eine Einwilligung."},
 		},
 	},
 	ruleCustomer: {
@@ -362,18 +360,18 @@ var ruleSentences = [ruleCount]struct {
 				"Für ähnliche Waren wie die gekauften, weil Sie Kundin oder Kunde sind."},
 			Staff: LocalizedText{"An existing customer, who was told how to object.",
 				"Eine Kundenbeziehung besteht, und auf das Widerspruchsrecht wurde hingewiesen."},
-			Report: LocalizedText{"the person is an existing customer",
-				"es besteht eine Kundenbeziehung"},
+			Past: LocalizedText{"The rules for existing customers allowed it.",
+				"Die Regeln für Bestandskunden erlaubten es."},
 		},
 	},
 	ruleInterest: {
 		says: Sentences{
-			Person: LocalizedText{"We have a legitimate interest, and you haven't objected.",
-				"Wir haben ein berechtigtes Interesse, und Sie haben nicht widersprochen."},
-			Staff: LocalizedText{"The interest is documented, and the person hasn't objected.",
+			Person: LocalizedText{"We have a legitimate interest, and no objection prevents it.",
+				"Wir haben ein berechtigtes Interesse, und kein Widerspruch hindert es."},
+			Staff: LocalizedText{"The interest is documented, and no objection prevents it.",
 				"Das Interesse ist dokumentiert, und nichts steht dagegen."},
-			Report: LocalizedText{"the interest is documented, and the person hadn't objected",
-				"das Interesse ist dokumentiert, und nichts steht dagegen"},
+			Past: LocalizedText{"A documented legitimate interest allowed it.",
+				"Ein dokumentiertes berechtigtes Interesse erlaubte es."},
 		},
 	},
 	ruleContract: {
@@ -381,7 +379,7 @@ var ruleSentences = [ruleCount]struct {
 			Person: LocalizedText{"Your contract needs it.", "Ihr Vertrag macht es nötig."},
 			Staff: LocalizedText{"Needed for a contract that is active.",
 				"Nötig für einen laufenden Vertrag."},
-			Report: LocalizedText{"a contract needs it", "ein Vertrag macht es nötig"},
+			Past: LocalizedText{"A contract needed it.", "Ein Vertrag machte es nötig."},
 		},
 	},
 	ruleNoContract: {
@@ -390,22 +388,22 @@ var ruleSentences = [ruleCount]struct {
 				"Kein Vertrag mit Ihnen macht es nötig."},
 			Staff: LocalizedText{"No active contract needs this.",
 				"Kein laufender Vertrag braucht das."},
-			Report: LocalizedText{"no active contract needs it",
-				"kein laufender Vertrag braucht das"},
+			Past: LocalizedText{"No active contract needed it.",
+				"Kein laufender Vertrag machte es nötig."},
 		},
 	},
 	ruleStatute: {
 		says: Sentences{
 			Person: LocalizedText{"A law demands it.", "Ein Gesetz verlangt es."},
 			Staff:  LocalizedText{"A statute demands it.", "Ein Gesetz verlangt es."},
-			Report: LocalizedText{"a law demands it", "ein Gesetz verlangt es"},
+			Past:   LocalizedText{"A law demanded it.", "Ein Gesetz verlangte es."},
 		},
 	},
 	ruleVitalInterest: {
 		says: Sentences{
 			Person: LocalizedText{"It protects somebody's life.", "Es schützt jemandes Leben."},
 			Staff:  LocalizedText{"It protects somebody's life.", "Es schützt jemandes Leben."},
-			Report: LocalizedText{"it protects somebody's life", "es schützt jemandes Leben"},
+			Past:   LocalizedText{"It protected somebody's life.", "Es schützte jemandes Leben."},
 		},
 	},
 	rulePublicTask: {
@@ -414,7 +412,8 @@ var ruleSentences = [ruleCount]struct {
 				"Es dient einer öffentlichen Aufgabe."},
 			Staff: LocalizedText{"It serves a public task.",
 				"Es dient einer öffentlichen Aufgabe."},
-			Report: LocalizedText{"it serves a public task", "es dient einer öffentlichen Aufgabe"},
+			Past: LocalizedText{"It served a public task.",
+				"Es diente einer öffentlichen Aufgabe."},
 		},
 	},
 	rulePresumed: {
@@ -423,15 +422,16 @@ var ruleSentences = [ruleCount]struct {
 				"Sie handeln für ein Unternehmen, dessen Einverständnis wir annehmen dürfen."},
 			Staff: LocalizedText{"A business that would agree to a call.",
 				"Ein Unternehmen, das mit einem Anruf einverstanden wäre."},
-			Report: LocalizedText{"a business that would agree to a call",
-				"ein Unternehmen, das mit einem Anruf einverstanden wäre"},
+			Past: LocalizedText{"The consent of a business to a call could be presumed.",
+				"Das Einverständnis eines Unternehmens mit einem Anruf durfte angenommen " +
+					"werden."},
 		},
 	},
 	ruleNoBasis: {
 		says: Sentences{
 			Person: LocalizedText{"Nothing allows it.", "Nichts erlaubt es."},
 			Staff:  LocalizedText{"No rule allows it.", "Keine Regel erlaubt es."},
-			Report: LocalizedText{"no rule allows it", "keine Regel erlaubt es"},
+			Past:   LocalizedText{"No rule allowed it.", "Keine Regel erlaubte es."},
 		},
 	},
 	ruleUnclassified: {
@@ -441,8 +441,9 @@ var ruleSentences = [ruleCount]struct {
 				"Sie möchten keine Werbung, und dies kann als Werbung gelten."},
 			Staff: LocalizedText{"Wants no advertising, and this may count as advertising.",
 				"Möchte keine Werbung, und dies kann als Werbung gelten."},
-			Report: LocalizedText{"the person wants no advertising, and this may count as such",
-				"die Person möchte keine Werbung, und dies kann als solche gelten"},
+			Past: LocalizedText{"An objection to advertising applied, and this may have " +
+				"counted as advertising.",
+				"Es galt ein Widerspruch gegen Werbung, und dies konnte als Werbung gelten."},
 		},
 	},
 }

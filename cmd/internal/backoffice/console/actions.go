@@ -456,7 +456,8 @@ func (r *request) facts() ([]*consentv1.Event, error) {
 		}
 		a.Country = &country
 	}
-	if a.LastSale = r.pastDay(text("sale")); a.LastSale == nil && text("sale") != "" {
+	a.LastSale = r.pastDay(text("sale"))
+	if sale, _ := time.Parse(time.DateOnly, a.GetLastSale()); isTooEarly(sale) && text("sale") != "" {
 		return nil, r.mistake("sale", "This isn't a day in the past: write it as 2013-05-24",
 			"Das ist kein vergangener Tag: bitte als 24.05.2013 schreiben")
 	}
@@ -490,7 +491,7 @@ func (r *request) erasure() ([]*consentv1.Event, error) {
 	if !slices.ContainsFunc(append(ids, again), func(id string) bool {
 		return strings.EqualFold(strings.TrimSpace(id), strings.TrimSpace(r.who.ID))
 	}) {
-		return nil, &mistakeError{"That is another id", "Das ist eine andere Kennung"}
+		return nil, r.mistake("again", "That is another id", "Das ist eine andere Kennung")
 	}
 	return list(r.eventFromForm(consentv1.EventKind_EVENT_KIND_ERASED))
 }

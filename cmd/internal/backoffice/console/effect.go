@@ -19,16 +19,25 @@ type effect struct {
 	Changes   []changes
 	Missing   []missing
 	Remaining []people.AnswerText // see stillAllowed
-	Caveat    *caveat             // nil if the request is met, at least in part
+	Later     []laterConsent
+	Caveat    *caveat // nil if the request is met, at least in part
 	// EndsLinked is set if the write ends a restriction under an id that has links.
 	EndsLinked bool
 	// SpendsProof is set if the server takes a later event with the same ticket for a replay.
 	SpendsProof bool
+	// LacksFacts is set if a failed lookup leaves open what the write has done.
+	LacksFacts bool
+}
+
+// laterConsent is a consent that overrides an opt-out, because it is newer.
+type laterConsent struct {
+	Permission  string
+	IsElsewhere bool // it was given under another id of the person
 }
 
 // OffersLetter reports whether the write can be confirmed in a letter. A letter covers one id, and
 // a move concerns two.
-func (e effect) OffersLetter() bool { return e.Caveat == nil && e.Move == nil }
+func (e effect) OffersLetter() bool { return e.Caveat == nil && e.Move == nil && !e.LacksFacts }
 
 // findings holds what a form looked up before its write, and the record no longer shows afterwards.
 type findings struct {
@@ -45,20 +54,32 @@ func (r *request) findings() findings {
 }
 
 // describeEffect describes a write or its dry run. events have their final times. record is the
-// person's current record, or nil if it is unknown.
+// person's current record, or nil if it is unknown. isPreview is set for a dry run.
 func (r *request) describeEffect(
 	events []*consentv1.Event, reply *consentv1.WriteEventsResponse,
-	record *consentv1.SubjectRecord, found findings,
+	record *consentv1.SubjectRecord, found findings, isPreview bool,
 ) effect {
 	words := r.words(0)
 	asked := askedFor(events)
 	e := effect{
 		Words:     words,
 		Reply:     reply,
-		Move:      r.describeMove(events),
+		Entries:   r.describeEntries(words, events),
+		Move:      r.describeMove(words, events, reply.GetComparison()),
 		Changes:   describeChanges(words, events, reply.GetComparison()),
 		Missing:   findMissing(words, reply, asked, found.outdated),
 		Remaining: stillAllowed(words, reply, asked),
+	}
+
+	for _, later := range reply.GetLaterConsents() {
+		e.Later = append(e.Later, laterConsent{Permission: later.GetPermission()})
+	}
+	if isOptOut(asked) && record.GetLinkedAt() != nil {
+		var pending *consentv1.Comparison
+		if isPreview {
+			pending = reply.GetComparison()
+		}
+		e.LacksFacts = r.addLinked(&e, asked, pending) != nil
 	}
 
 	overridesBlock := isConsent(asked) || people.EventOf(asked).Kind.EndsDenial()
@@ -67,14 +88,6 @@ func (r *request) describeEffect(
 	endsRestriction := asked.GetKind() == consentv1.EventKind_EVENT_KIND_UNRESTRICTED
 	e.EndsLinked = endsRestriction && record.GetLinkedAt() != nil
 
-	for _, ev := range events {
-		entry := words.Event(&consentv1.RecordedEvent{Event: ev})
-		if ev.GetSubject() != r.who.ID {
-			entry.Text = ev.GetSubject() + ": " + entry.Text
-		}
-		e.Entries = append(e.Entries, entry)
-	}
-
 	// The link of a move always applies.
 	if e.Move == nil {
 		e.Caveat = e.findCaveat(asked, record, found)
@@ -82,8 +95,28 @@ func (r *request) describeEffect(
 	return e
 }
 
+// describeEntries describes a form's events, and names any other id that they are about.
+func (r *request) describeEntries(
+	words *people.Renderer, events []*consentv1.Event,
+) (entries []people.EventText) {
+	for _, ev := range events {
+		entry := words.Event(&consentv1.RecordedEvent{Event: ev})
+		if ev.GetSubject() != r.who.ID {
+			entry.Text = ev.GetSubject() + ": " + entry.Text
+		}
+		entries = append(entries, entry)
+	}
+	return entries
+}
+
 // askedFor returns the event that the person asked for. A consent follows its revocations.
 func askedFor(events []*consentv1.Event) *consentv1.Event { return events[len(events)-1] }
+
+// isOptOut reports whether a form's event is an opt-out other than an erasure.
+func isOptOut(e *consentv1.Event) bool {
+	return e.GetKind() == consentv1.EventKind_EVENT_KIND_WITHDRAWN ||
+		e.GetKind() == consentv1.EventKind_EVENT_KIND_OBJECTED
+}
 
 // repeatsReference reports whether the server has ignored an event because of its reference.
 func repeatsReference(reply *consentv1.WriteEventsResponse) bool {
@@ -138,7 +171,7 @@ func (e *effect) findCaveat(
 		if !e.stopsNothing(asked) {
 			return nil
 		}
-		if len(e.Reply.GetLaterConsents()) > 0 {
+		if len(e.Later) > 0 {
 			return laterConsentApplies
 		}
 		return staysAllowed
@@ -262,18 +295,17 @@ func (e *effect) allowsNothing(ev *consentv1.Event) bool {
 // stopsNothing reports whether an opt-out changes no decision, and leaves something allowed that it
 // was meant to stop.
 func (e *effect) stopsNothing(optOut *consentv1.Event) bool {
-	spared := map[string]bool{}
-	for _, answer := range e.Remaining {
-		spared[answer.Permission] = true
-	}
-	for _, later := range e.Reply.GetLaterConsents() {
-		spared[later.GetPermission()] = true
-	}
-
 	// A retry changes no decision even if its first attempt did, so check the named permissions.
-	isStopped := func(permission string) bool { return !spared[permission] }
-	return len(spared) > 0 && len(e.Changes) == 0 &&
+	isStopped := func(permission string) bool { return !e.spares(permission) }
+	return len(e.Remaining)+len(e.Later) > 0 && len(e.Changes) == 0 &&
 		!slices.ContainsFunc(optOut.GetScope().GetPermissions(), isStopped)
+}
+
+// spares reports whether the pages list a permission as allowed despite the opt-out.
+func (e *effect) spares(permission string) bool {
+	remains := func(a people.AnswerText) bool { return a.Permission == permission }
+	isLater := func(c laterConsent) bool { return c.Permission == permission }
+	return slices.ContainsFunc(e.Remaining, remains) || slices.ContainsFunc(e.Later, isLater)
 }
 
 // restrictedAt returns the time of the newest restriction under the record's id or a linked one, or

@@ -221,7 +221,11 @@ func otherSpellings(id string) (list []string) {
 	const most = 24
 	for _, word := range words {
 		parts := idPart.FindAllString(word, -1)
-		for _, form := range []string{word, strings.Join(parts, "-"), strings.Join(parts, "")} {
+		forms := []string{word}
+		for _, separator := range []string{"-", "", " ", "/"} {
+			forms = append(forms, strings.Join(parts, separator))
+		}
+		for _, form := range forms {
 			for _, variant := range []string{form, strings.ToUpper(form), strings.ToLower(form)} {
 				isNew := variant != "" && variant != id && !slices.Contains(list, variant)
 				if isNew && len(list) < most {
@@ -236,8 +240,8 @@ func otherSpellings(id string) (list []string) {
 // whichOne returns a prompt to choose between ambiguous ids.
 func whichOne(ids []string) phrase {
 	return phrase{
-		"Did you mean " + strings.Join(ids, " or ") + "? Write one of them",
-		"Ist " + strings.Join(ids, " oder ") + " gemeint? Bitte eine davon schreiben",
+		"Did you mean " + strings.Join(ids, " or ") + "? Write exactly the right one",
+		"Ist " + strings.Join(ids, " oder ") + " gemeint? Bitte genau die richtige schreiben",
 	}
 }
 

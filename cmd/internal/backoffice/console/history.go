@@ -26,6 +26,23 @@ type eventData struct {
 	at   time.Time // uses only: the time of the use
 }
 
+// deniedUses counts the uses that a history marks.
+type deniedUses struct {
+	Denied  int // uses that weren't allowed
+	Unclear int // uses that may not have been allowed
+}
+
+func countDeniedUses(subject *people.Subject) (n deniedUses) {
+	for _, use := range subject.Denied {
+		if use.IsUnclear() {
+			n.Unclear++
+		} else {
+			n.Denied++
+		}
+	}
+	return n
+}
+
 // useLink links to the decision report for one permission.
 type useLink struct{ Title, Path string }
 
@@ -69,7 +86,7 @@ func (e eventData) Evidence() string { return strings.Trim(strings.TrimPrefix(e.
 // weren't allowed.
 func (r *request) history(
 	words *people.Renderer, events []*consentv1.RecordedEvent,
-	denied map[*consentv1.RecordedEvent]*people.PastDecision,
+	denied map[*consentv1.RecordedEvent]*people.DeniedUse,
 ) (data historyData) {
 	query := r.URL.Query()
 	chosen := query.Get("show")
@@ -86,9 +103,9 @@ func (r *request) history(
 		} else {
 			parts = append(parts, historyAnswers)
 		}
-		if decision := denied[event]; decision != nil {
-			entry.Denied = words.PastDecision(decision)
-			entry.Unclear = decision.Unclear
+		if use := denied[event]; use != nil {
+			entry.Denied = words.DeniedUse(use)
+			entry.Unclear = use.IsUnclear()
 			parts = append(parts, historyDenied)
 		}
 

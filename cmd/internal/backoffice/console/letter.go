@@ -126,11 +126,12 @@ func sendConfirmation(r *request) error {
 		return err
 	}
 
-	if !r.describeOutcome(o, &file.Subjects[0]).OffersLetter() {
+	recorded := r.describeOutcome(o, file)
+	if !recorded.OffersLetter() {
 		return r.redirect(r.URL.Path)
 	}
 	return r.sendLetter("confirmation "+o.Name, func(w io.Writer, l people.Letter) error {
-		return file.Confirmation(w, l, o.Events, o.Receipt)
+		return file.Confirmation(w, l, recorded.Events)
 	})
 }
 

@@ -216,13 +216,14 @@ func (tt groundCase) checkDocuments(t *testing.T, b *browser, id string) {
 		access.mustClaimOnly(t, tt.kind)
 	}
 
-	fields := b.get(person.path+"/record/erase", http.StatusOK).fields()
-	fields.Set("again", anna)
-	erased := b.post(person.path+"/record/erase", http.StatusOK, fields)
+	erased := b.erase(anna)
 	for i, tag := range []string{"en", "de"} {
 		letter := b.post(erased.path, http.StatusOK, url.Values{"language": {tag}})
-		letter.mustRead(t, phrase{"Your data was erased", "Ihre Daten wurden gelöscht"}[i],
-			phrase{"doesn't cover your other addresses", "umfasst Ihre anderen Adressen"}[i])
+		others := phrase{"doesn't cover your other addresses", "umfasst Ihre anderen Adressen"}
+		if tt.kind == event.Erased && id != anna {
+			others = phrase{"was erased, too", "verknüpft haben, wurden gelöscht"}
+		}
+		letter.mustRead(t, phrase{"Your data was erased", "Ihre Daten wurden gelöscht"}[i], others[i])
 		letter.mustClaimOnly(t, tt.kind)
 	}
 }
@@ -249,9 +250,9 @@ func TestDocumentsAfterMove(t *testing.T) {
 		reports := person.links("Was that allowed, and why?")
 		authority := url.Values{"language": {"en"}, "authority": {"yes"}}
 		for want, document := range map[string]reply{
-			"No: the address or number was given up": b.post(reports[0], http.StatusOK, authority),
-			"Yes: consent was given":                 b.post(reports[1], http.StatusOK, authority),
-			"You gave up this":                       b.post(person.path+"/letter", 0, nil),
+			"allowed? No. The":  b.post(reports[0], http.StatusOK, authority),
+			"Yes. Gave consent": b.post(reports[1], http.StatusOK, authority),
+			"You gave up this":  b.post(person.path+"/letter", 0, nil),
 		} {
 			document.mustRead(t, want, "number was given up, so")
 			document.mustClaimOnly(t, event.Undeliverable)
@@ -280,9 +281,9 @@ func TestMessageWithTwoPermissions(t *testing.T) {
 
 	b := open(t, c)
 	person := b.find(anna)
-	person.mustRead(t, "Not allowed: Newsletter by post (the person had opted out on ")
+	person.mustRead(t, "Not allowed: Newsletter by post: Opted out of Newsletter by post (")
 	b.post(person.path+"/letter", http.StatusOK, url.Values{"language": {"de"}}).
-		mustRead(t, "„Newsletter“ per Post: Sie hatten sich am ")
+		mustRead(t, "„Newsletter“ per Post: Sie haben widerrufen")
 }
 
 // TestCopyOfLinkedIDs checks that the letter says whether it has all ids, and that the JSON export

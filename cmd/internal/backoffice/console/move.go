@@ -4,10 +4,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
+	"github.com/consentd/consentd/internal/api/answerdiff"
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/table/idcell"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // move links the person's new address. Opt-outs then apply to both ids, but consents aren't
@@ -15,6 +19,9 @@ import (
 //
 // Messages to the old id stop only if the new one replaces it. A phone number doesn't replace an
 // email address, and a customer number doesn't tell which address is the old one.
+//
+// A phone number goes to a new owner, so the old one is invalidated and unlinked, as docs/ids.md
+// describes. Otherwise that owner's opt-outs would apply to this person.
 func (r *request) move() ([]*consentv1.Event, error) {
 	address, err := r.newAddress()
 	if err != nil {
@@ -39,8 +46,11 @@ func (r *request) move() ([]*consentv1.Event, error) {
 	channels := &consentv1.Scope{Channels: r.channels(kinds)}
 	givenUp := &consentv1.Evidence{Source: people.ChangeOfAddress}
 	isReplaced := slices.Equal(kindsOf(r.who.ID), kinds)
-	if isReplaced && slices.Contains(kinds, event.KindPhone) {
-		// Invalidate the old number's consents, because the number may be reassigned.
+	mayBeReassigned := isReplaced && slices.Contains(kinds, event.KindPhone)
+	if mayBeReassigned {
+		if events[0].OccurredAt, err = r.timeBeforeWrite(events); err != nil {
+			return nil, err
+		}
 		events = append(events, &consentv1.Event{
 			Subject:  r.who.ID,
 			Kind:     consentv1.EventKind_EVENT_KIND_INVALIDATED,
@@ -57,6 +67,13 @@ func (r *request) move() ([]*consentv1.Event, error) {
 		})
 	}
 
+	if mayBeReassigned {
+		events = append(events, &consentv1.Event{
+			Subject: r.who.ID,
+			Kind:    consentv1.EventKind_EVENT_KIND_UNLINKED,
+		})
+	}
+
 	// Anna moves from A to B, and later back. The first move has made A undeliverable.
 	if r.PostForm.Get(fieldBounced) == "true" {
 		works, err := r.eventFromForm(consentv1.EventKind_EVENT_KIND_DELIVERABLE)
@@ -67,6 +84,25 @@ func (r *request) move() ([]*consentv1.Event, error) {
 	return events, nil
 }
 
+// timeBeforeWrite returns a time that precedes the form's write by the servers' clock, and saves it
+// in the form. A link needs such a time if its write also has an unlink, because the link wins a
+// tie. The new number would then be linked with the old one, and with no other id of the person.
+func (r *request) timeBeforeWrite(events []*consentv1.Event) (*timestamppb.Timestamp, error) {
+	const field = "linked_at"
+	if at, err := time.Parse(time.RFC3339Nano, r.PostForm.Get(field)); err == nil {
+		return timestamppb.New(at), nil
+	}
+
+	dryRun := &consentv1.WriteEventsRequest{Events: events, ValidateOnly: true}
+	reply, _, err := r.write(r.Context(), dryRun)
+	if err != nil {
+		return nil, err
+	}
+	at := reply.GetStamp().AsTime().Add(-time.Millisecond)
+	r.PostForm.Set(field, at.Format(time.RFC3339Nano))
+	return timestamppb.New(at), nil
+}
+
 // newAddress returns the email address or phone number in the form.
 func (r *request) newAddress() (string, error) {
 	ids, err := parseID(r.PostFormValue("address"), r.console.o.Country)
@@ -74,13 +110,18 @@ func (r *request) newAddress() (string, error) {
 	// A national number such as 690 29 66 07 is also read as a customer number.
 	ids = slices.DeleteFunc(ids, func(id string) bool { return kindsOf(id) == nil })
 
+	// An id may have any form, but messages need a complete address.
+	usable := slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
+		return strings.Contains(id, "@") && !slices.Equal(idcell.FindAddresses(id), []string{id})
+	})
+
 	switch {
-	case err != nil || len(ids) == 0:
+	case err != nil || len(usable) == 0:
 		return "", r.mistake("address",
-			"Write one e-mail address, or one phone number as +49 30 12345678",
-			"Bitte eine E-Mail-Adresse oder eine Telefonnummer als +49 30 12345678 schreiben")
+			"Write one complete e-mail address, or one phone number as +49 30 12345678",
+			"Bitte eine ganze E-Mail-Adresse oder eine Telefonnummer als +49 30 12345678 schreiben")
 	case len(ids) > 1:
-		question := whichOne(ids)
+		question := whichOne(usable)
 		return "", r.mistake("address", question[0], question[1])
 	case strings.EqualFold(ids[0], r.who.ID):
 		return "", r.mistake("address", "This is the old address", "Das ist die alte Adresse")
@@ -144,16 +185,40 @@ func (r *request) mayLinkStranger() bool {
 type moveData struct {
 	person        // the new address
 	StopsOld bool // messages to the old id stop
+	// Stranded has the titles of the permissions that stop under the old id, and are denied under
+	// the new one.
+	Stranded []string
 }
 
 // describeMove returns nil if the events aren't those of a move.
-func (r *request) describeMove(events []*consentv1.Event) *moveData {
+func (r *request) describeMove(
+	words *people.Renderer, events []*consentv1.Event, compared *consentv1.Comparison,
+) *moveData {
 	linked := events[0].GetLinked()
 	if len(linked) == 0 {
 		return nil
 	}
-	return &moveData{
+	move := &moveData{
 		person:   person{linked[0], r.pathOf(linked[0], linked[0])},
 		StopsOld: slices.ContainsFunc(events, isBlocking),
 	}
+
+	isAllowedUnderNew := map[string]bool{}
+	for _, subject := range compared.GetSubjects() {
+		for _, a := range subject.GetAnswers() {
+			_, widest := answerdiff.Widest(a)
+			if subject.GetSubject() == move.ID && (a.GetAfter().GetAllowed() || widest.GetAllowed()) {
+				isAllowedUnderNew[a.GetPermission()] = true
+			}
+		}
+	}
+	for _, changed := range describeChanges(words, events, compared) {
+		for _, c := range changed.Answers {
+			isStopped := changed.ID == r.who.ID && !c.After.Allowed && !c.After.Partly
+			if isStopped && !isAllowedUnderNew[c.After.Permission] {
+				move.Stranded = append(move.Stranded, c.After.Title)
+			}
+		}
+	}
+	return move
 }

@@ -38,7 +38,7 @@ func TestMisspeltNewAddress(t *testing.T) {
 	b := open(t, newClient(t))
 	path := b.find(anna).path + "/record/move"
 	b.post(path, http.StatusBadRequest, url.Values{"address": {"anna@examplenet"}}).
-		mustHave(t, "Did you mean anna@example.net or anna@examplenet?")
+		mustHave(t, "Did you mean anna@example.net?")
 	for _, typed := range []string{"anna @example,net", "anna@example.net?subject=stop"} {
 		b.post(path, http.StatusOK, url.Values{"address": {typed}}).
 			mustHave(t, "<strong>anna@example.net</strong>")
@@ -53,8 +53,8 @@ func TestNewNumberShowsEveryEvent(t *testing.T) {
 	preview, recorded := b.say(annaTel, actionMove, url.Values{"address": {"+49 171 7654321"}})
 
 	added := events(t, c, annaTel)[1:]
-	if len(added) != 3 {
-		t.Fatalf("got %d new events, want a link, an invalidation and a bounce", len(added))
+	if len(added) != 4 {
+		t.Fatalf("got %d new events, want a link, an invalidation, a bounce and an unlink", len(added))
 	}
 	history := b.find(annaTel)
 	for _, page := range []reply{preview, recorded} {

@@ -10,19 +10,17 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 	"uuid"
-
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/lib/ctxsleep"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // outcome is the result of one write. The session caches outcomes by request id, so that
@@ -247,9 +245,13 @@ func (r *request) firstSent() time.Time {
 }
 
 // datedDenials returns the events with at as the timestamp of each undated blocking event. Erasures
-// stay undated, because they must cover everything up to the time they are executed.
+// stay undated, because they must cover everything up to the time they are executed. So do the
+// events that give up a number, because they must have the time of their unlink.
 func datedDenials(events []*consentv1.Event, at time.Time) []*consentv1.Event {
-	if at.IsZero() {
+	isUnlink := func(e *consentv1.Event) bool {
+		return e.GetKind() == consentv1.EventKind_EVENT_KIND_UNLINKED
+	}
+	if at.IsZero() || slices.ContainsFunc(events, isUnlink) {
 		return events
 	}
 	dated := make([]*consentv1.Event, len(events))
@@ -307,9 +309,6 @@ func (r *request) write(
 	defer func() { r.console.clock.update(reply.GetStamp(), askedAt) }()
 	if write.GetEvents()[0].GetKind() != consentv1.EventKind_EVENT_KIND_ERASED {
 		reply, err = r.session.client.Write(ctx, write)
-		if errors.Is(err, client.ErrInvalid) && strings.Contains(err.Error(), "email address") {
-			err = errAddressInProof
-		}
 		return reply, nil, err
 	}
 	reply, receipts, err := r.tenant().Erase(ctx, write)
@@ -317,13 +316,6 @@ func (r *request) write(
 		return reply, nil, err
 	}
 	return reply, &receipts[0], err
-}
-
-// errAddressInProof translates the server's rejection of a proof that has the person's address.
-var errAddressInProof = &mistakeError{
-	"The proof must not contain the person's e-mail address: write a ticket such as tickets/4471",
-	"Der Nachweis darf die E-Mail-Adresse der Person nicht enthalten: bitte ein Ticket wie " +
-		"tickets/4471 angeben",
 }
 
 // outcome returns the successful write with the given request id for the current person, or nil.
@@ -345,19 +337,70 @@ func (o *outcome) isRecorded() bool {
 type recordedData struct {
 	*outcome
 	effect
+	deniedUses
+	Events  []*consentv1.Event // the form's events as they are stored
+	Receipt *people.Receipt    // nil except for an erasure
 	// Unconfirmed is a URL query that prefills the form for confirming the recorded consents.
 	Unconfirmed template.URL
-	Denied      int // number of uses that weren't allowed
 	// LacksEntry is set if the server didn't store a write that fell short, such as a replay.
 	LacksEntry bool
 }
 
-// describeOutcome describes a successful write, given what is now recorded under its id.
-func (r *request) describeOutcome(o *outcome, held *people.Subject) recordedData {
-	data := recordedData{
-		outcome: o,
-		effect:  r.describeEffect(o.Events, o.reply, held.Record, o.found),
-		Denied:  len(held.Denied),
+// storedEvents returns the form's events with the times and the evidence that the history has. The
+// server removes the person's address from a proof, so the typed proof is never shown.
+func (o *outcome) storedEvents(held *people.Subject) []*consentv1.Event {
+	events := make([]*consentv1.Event, len(o.Events))
+	for i, sent := range o.Events {
+		events[i] = proto.CloneOf(sent)
+		if evidence := events[i].GetEvidence(); evidence != nil {
+			evidence.Reference = ""
+		}
+
+		for _, e := range held.Events {
+			stored := e.GetEvent()
+			if e.GetRevision() == o.reply.GetRevision() && stored.GetKind() == sent.GetKind() {
+				events[i].OccurredAt = stored.GetOccurredAt()
+				if reference := stored.GetEvidence().GetReference(); events[i].Evidence != nil {
+					events[i].Evidence.Reference = reference
+				}
+			}
+		}
+	}
+	return events
+}
+
+// receipt returns the receipt of an erasure. file is nil if it couldn't be read.
+func (o *outcome) receipt(file *people.File) *people.Receipt {
+	// An attempt after one that was committed finds nothing left to count.
+	counted := o.Receipt
+	if o.inDoubt {
+		counted = nil
+	}
+	if file == nil {
+		return counted
+	}
+
+	receipt := file.Receipt(o.Events[0])
+	if counted != nil {
+		receipt.Erased, receipt.AgeErased = counted.Erased, counted.AgeErased
+	}
+	return receipt
+}
+
+// describeOutcome describes a successful write, given what is now recorded under its id. file is
+// nil if it couldn't be read.
+func (r *request) describeOutcome(o *outcome, file *people.File) recordedData {
+	held := new(people.Subject)
+	if file != nil {
+		held = &file.Subjects[0]
+	}
+
+	data := recordedData{outcome: o, deniedUses: countDeniedUses(held), Events: o.storedEvents(held)}
+	data.effect = r.describeEffect(o.Events, o.reply, held.Record, o.found, false)
+	data.Entries = r.describeEntries(data.Words, data.Events)
+	data.LacksFacts = data.LacksFacts || file == nil
+	if o.Name == actionErase {
+		data.Receipt = o.receipt(file)
 	}
 
 	asked := askedFor(o.Events)
@@ -388,9 +431,6 @@ func showOutcome(r *request) error {
 	}
 
 	// Ignore read errors, because the events are already recorded.
-	held := new(people.Subject)
-	if file, err := r.tenant().Read(r.Context(), o.ID); err == nil {
-		held = &file.Subjects[0]
-	}
-	return r.render(http.StatusOK, "recorded", r.describeOutcome(o, held))
+	file, _ := r.tenant().Read(r.Context(), o.ID)
+	return r.render(http.StatusOK, "recorded", r.describeOutcome(o, file))
 }

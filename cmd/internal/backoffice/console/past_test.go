@@ -55,23 +55,23 @@ func TestWasThatAllowed(t *testing.T) {
 		use(6*testDay, "newsletter/email"))
 	b := open(t, c)
 	page := b.find(anna)
-	page.mustHave(t, "Not allowed", "the person had opted out on ")
+	page.mustHave(t, "Not allowed", "Opted out of Newsletter by e-mail (")
 	asks := page.links("Was that allowed, and why?")
 	if len(asks) != 2 {
 		t.Fatalf("explanation links = %q, want 2 links", asks)
 	}
 	denied := b.get(asks[0], http.StatusOK)
-	denied.mustHave(t, "<h1>No: the consent was withdrawn 14 days before</h1>", "forms/8812",
+	denied.mustHave(t, "<h1>No</h1>", "<li>Opted out of Newsletter", "forms/8812",
 		"tickets/4471", "Art. 7(3) GDPR", "today&#39;s applies")
-	b.get(asks[1], http.StatusOK).mustHave(t, "<h1>Yes: consent was given 10 days before</h1>",
+	b.get(asks[1], http.StatusOK).mustHave(t, "<h1>Yes</h1>", "<li>Gave consent",
 		"Art. 6(1)(a) GDPR")
 	file := b.post(asks[0], http.StatusOK, url.Values{"language": {"de"}, "authority": {"yes"}})
-	file.mustHave(t, "Nein: die Einwilligung wurde 14 Tage vorher widerrufen", "Art. 7 Abs. 3 DSGVO")
+	file.mustHave(t, "Nein.</h1>", "<li>Hat widerrufen", "Art. 7 Abs. 3 DSGVO")
 	file.mustBeNamed(t, `proof-newsletter-email-[\d-]+.html`)
 	now := page.links("Details")
-	b.get(now[0], http.StatusOK).mustHave(t, "<h1>No: the consent was withdrawn on ")
+	b.get(now[0], http.StatusOK).mustHave(t, "<h1>No</h1>", "<li>Opted out of Newsletter")
 	b.get(strings.Replace(now[0], "email", "fax", 1), http.StatusOK).mustHave(t,
-		"<h1>No: no rule allows it</h1>")
+		"<h1>No</h1>", "No rule allows it.")
 	b.get(strings.TrimSuffix(now[0], "now")+"2099-01-01", http.StatusBadRequest)
 }
 
@@ -143,7 +143,7 @@ func TestLetter(t *testing.T) {
 	fields.Set("unknown", unknown.fields().Get("unknown"))
 	letter := b.post(path, http.StatusOK, fields)
 	letter.mustHave(t, "Was wir über Sie gespeichert haben", anna, "customer-1001", "bitte ergänzen",
-		"Sie hatten sich am ")
+		"Das war nicht erlaubt. Sie haben widerrufen")
 	letter.mustBeNamed(t, "copy.html")
 }
 
@@ -202,5 +202,5 @@ func TestPastBeforeErasure(t *testing.T) {
 	b.get(path+"/past?at="+url.QueryEscape(at.UTC().Format(time.RFC3339Nano)), http.StatusOK).
 		mustHave(t, "What was allowed isn&#39;t known")
 	b.get(path+"/allowed/newsletter:email/"+at.UTC().Format(time.RFC3339Nano), http.StatusOK).
-		mustHave(t, "<h1>Not known: the data has been erased since")
+		mustHave(t, "<h1>Not known</h1>", "The data has been erased since")
 }

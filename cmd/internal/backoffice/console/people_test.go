@@ -306,8 +306,9 @@ func TestPastBeforePolicy(t *testing.T) {
 	past := b.get(b.find(anna).path+"/past?at="+url.QueryEscape(at), http.StatusOK)
 	past.mustHave(t, "Allowed: 1 of 2 permissions.", "no policy yet, so today&#39;s applies",
 		"by e-mail (on a web form")
-	b.get(past.links("Proof")[0], http.StatusOK).mustHave(t, "<h1>Yes: consent was given 1 day before")
-	if strings.Contains(past.text, "Gave consent to Newsletter by post") {
+	b.get(past.links("Proof")[0], http.StatusOK).mustHave(t, "<h1>Yes</h1>")
+	_, history, _ := strings.Cut(past.text, "What had happened until then")
+	if strings.Contains(history, "Gave consent to Newsletter by post") {
 		t.Errorf("point-in-time page shows an event from after the requested time:\n%s", past.text)
 	}
 }

@@ -9,15 +9,17 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 	"uuid"
 
-	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
+	grpcstatus "google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -204,17 +206,73 @@ func submitForm(r *request) error {
 	}
 
 	events, err := a.events(r)
-	if mistake, found := errors.AsType[*mistakeError](err); found {
-		return r.renderForm(http.StatusBadRequest, mistake[r.language])
-	}
 	if err != nil {
-		return err
+		return r.reopenForm(err)
 	}
 
 	if r.PostFormValue("confirmed") == "" && a.Name != actionErase {
 		return r.goToPreview()
 	}
-	return r.record(events)
+	return r.reopenForm(r.record(events))
+}
+
+// reopenForm shows the form again, with its values, if err says that one of them is invalid.
+// Otherwise it returns err.
+func (r *request) reopenForm(err error) error {
+	if mistake, found := errors.AsType[*mistakeError](err); found {
+		return r.renderForm(http.StatusBadRequest, mistake[r.language])
+	}
+	if _, kind := failureOf(err); kind != "invalid" {
+		return err
+	}
+
+	for _, detail := range grpcstatus.Convert(err).Details() {
+		bad, _ := detail.(*errdetails.BadRequest)
+		for _, violation := range bad.GetFieldViolations() {
+			if mistake := r.rejected(violation); mistake != nil {
+				return r.reopenForm(mistake)
+			}
+		}
+	}
+	return err
+}
+
+// formFields maps the last part of an event's field in the API to the field of a form.
+var formFields = map[string]string{
+	"occurred_at": "at",
+	"linked":      "address",
+	"method":      "method",
+	"source":      "source",
+	"reference":   "proof",
+	"reason":      "reason",
+	"author":      "author",
+	"birth_date":  "birth",
+	"country":     "country",
+	"last_sale":   "sale",
+}
+
+// rejected returns the validation error for a value that the server has rejected. It returns nil if
+// no field of a form has that value.
+func (r *request) rejected(violation *errdetails.BadRequest_FieldViolation) error {
+	path, why := violation.GetField(), violation.GetDescription()
+	name, _, _ := strings.Cut(path[strings.LastIndexByte(path, '.')+1:], "[")
+
+	switch field := formFields[name]; {
+	case field == "":
+		return nil
+	case strings.Contains(why, "email address") && field != "address":
+		return r.mistake(field,
+			"This must not contain the person's e-mail address: write a ticket such as tickets/4471",
+			"Das darf die E-Mail-Adresse der Person nicht enthalten: bitte ein Ticket wie "+
+				"tickets/4471 angeben")
+	case field == "method" && r.action().Name == actionConfirm:
+		return r.mistake(field,
+			"That doesn't confirm it: an e-mail address is confirmed by a link in a mail",
+			"Das bestätigt es nicht: eine E-Mail-Adresse wird durch einen Link in einer Mail bestätigt")
+	default:
+		return r.mistake(field, "consentd doesn't accept this value: "+why,
+			"consentd nimmt diesen Wert nicht an: "+why)
+	}
 }
 
 // goToPreview saves the form as a draft with a new request id, and redirects to its preview. Each
@@ -302,7 +360,7 @@ func showForm(r *request) error {
 		r.PostForm.Set("sent", now.Format(time.RFC3339Nano))
 		r.session.drafts.Store(draftKey(id, r.PathValue("action"), r.who.ID), r.PostForm)
 	}
-	return err
+	return r.reopenForm(err)
 }
 
 // previewData is the template data for a form's preview.
@@ -326,12 +384,6 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 		ValidateOnly: true,
 		Compare:      true,
 	})
-	if errors.Is(err, client.ErrInvalid) && r.action().Name == actionConfirm {
-		return r.renderForm(http.StatusBadRequest, r.say(phrase{
-			"That doesn't confirm it: an e-mail address is confirmed by a link in a mail",
-			"Das bestätigt es nicht: eine E-Mail-Adresse wird durch einen Link in einer Mail bestätigt",
-		}))
-	}
 	if err != nil {
 		return err
 	}
@@ -341,7 +393,7 @@ func (r *request) preview(status int, events []*consentv1.Event, mistake string)
 	data := previewData{
 		person:    r.who,
 		action:    r.action(),
-		effect:    r.describeEffect(stamped(events, reply), reply, record, r.findings()),
+		effect:    r.describeEffect(stamped(events, reply), reply, record, r.findings(), true),
 		Sent:      r.PostForm,
 		IsUnknown: err == nil && record == nil,
 		IsTaken:   r.mayLinkStranger(),

@@ -18,15 +18,14 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/text/language"
-	"golang.org/x/text/message"
-	"golang.org/x/text/number"
-	"google.golang.org/protobuf/types/known/durationpb"
-
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/apierrors"
+	"golang.org/x/text/language"
+	"golang.org/x/text/message"
+	"golang.org/x/text/number"
+	"google.golang.org/protobuf/types/known/durationpb"
 )
 
 //go:embed assets pages
@@ -314,7 +313,7 @@ func (r *request) fail(err error) {
 		Servers:   cmp.Or(r.console.o.Servers, "consentd"),
 		IsKept:    r.URL.Query().Has("preview"),
 		IsFull:    errors.Is(err, consent.ErrStorageFull),
-		IsWrite:   r.Method == http.MethodPost && !isLookup,
+		IsWrite:   r.Method == http.MethodPost && !isLookup && r.section() != "sign-in",
 		IsInDoubt: r.PostForm.Get("late") == "doubt",
 	}
 	page.Missing, _ = errors.AsType[missingRolesError](err)

@@ -60,11 +60,18 @@ func (r *request) consentFromForm() (*consentv1.Event, error) {
 	version, err := strconv.ParseUint(strings.TrimSpace(r.PostFormValue("notice")), 10, 32)
 	evidence.NoticeVersion = uint32(version)
 
-	hasProof := evidence.Method != 0 && evidence.Source != "" && evidence.Reference != ""
-	if err != nil || !hasProof {
-		return nil, &mistakeError{
-			"A consent needs its proof: fill in each field",
-			"Eine Einwilligung braucht ihren Nachweis: bitte alle Felder ausfüllen",
+	for _, field := range []struct {
+		name      string
+		isMissing bool
+	}{
+		{"method", evidence.Method == 0},
+		{"source", evidence.Source == ""},
+		{"proof", evidence.Reference == ""},
+		{"notice", err != nil},
+	} {
+		if field.isMissing {
+			return nil, r.mistake(field.name, "A consent needs its proof: fill in each field",
+				"Eine Einwilligung braucht ihren Nachweis: bitte alle Felder ausfüllen")
 		}
 	}
 	return given, nil

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/consentd/consentd/client"
@@ -25,9 +26,10 @@ const (
 // session is an in-memory browser session, created by opening the console's link or by signing in.
 type session struct {
 	client *client.Client
-	isOwn  bool     // the client is closed with the session
-	name   string   // caller name; empty if unknown, or without authentication
-	roles  []string // caller roles; nil if unknown
+	isOwn  bool   // the client is closed with the session
+	name   string // caller name; empty if unknown, or without authentication
+	// caller has the roles that the server last reported. They are nil if unknown.
+	caller atomic.Pointer[consentv1.GetCallerResponse]
 	*work
 	began time.Time
 	idle  *time.Timer     // expires the session, and later discards its saved state
@@ -67,12 +69,13 @@ func (s *sessions) begin(
 		client: c,
 		isOwn:  isOwn,
 		name:   caller.GetName(),
-		roles:  caller.GetRoles(),
 		work:   &work{seals: seals},
 		began:  time.Now(),
 		ended:  ended,
 		end:    end,
 	}
+	next.caller.Store(caller)
+
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	if s.open == nil {
@@ -221,8 +224,9 @@ var neededRoles = map[string][]string{
 // unknown, it returns true, and leaves enforcement to the server.
 func (s *session) may(name string) bool {
 	needed, isLimited := neededRoles[name]
-	return !isLimited || s.roles == nil ||
-		slices.ContainsFunc(needed, func(role string) bool { return slices.Contains(s.roles, role) })
+	roles := s.caller.Load().GetRoles()
+	return !isLimited || roles == nil ||
+		slices.ContainsFunc(needed, func(role string) bool { return slices.Contains(roles, role) })
 }
 
 // missingRolesError is returned for a page that the caller's roles don't cover. The caller needs

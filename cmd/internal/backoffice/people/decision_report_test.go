@@ -60,71 +60,80 @@ func TestRuling(t *testing.T) {
 	}{
 		{
 			"allowed", news, []*consentv1.Event{proven(6, news), eventOn("", used, 20, news)},
-			"Yes: consent was given 14 days before",
-			"Ja: die Einwilligung wurde 14 Tage vorher erteilt", "",
+			"Yes: Gave consent to Newsletter by e-mail (7 March 2026, 09:30).",
+			"Ja: Hat eingewilligt: Newsletter per E-Mail (7. März 2026, 09:30 Uhr).", "",
 		},
 		{
 			"withdrawn", news, []*consentv1.Event{
 				proven(0, news), eventOn("", used, 1, news), eventOn("", withdrawn, 6, news),
 				eventOn("", used, 20, news),
 			},
-			"No: the consent was withdrawn 14 days before",
-			"Nein: die Einwilligung wurde 14 Tage vorher widerrufen", "20",
+			"No: Opted out of Newsletter by e-mail (7 March 2026, 09:30).",
+			"Nein: Hat widerrufen: Newsletter per E-Mail (7. März 2026, 09:30 Uhr).", "20",
 		},
 		{
 			"never agreed", news, []*consentv1.Event{
 				eventOn("", withdrawn, 19, news), eventOn("", used, 20, news),
 			},
-			"No: the person opted out 1 day before", "Nein: die Person hat sich 1 Tag vorher abgemeldet", "20",
+			"No: Opted out of Newsletter by e-mail (20 March 2026, 09:30).",
+			"Nein: Hat widerrufen: Newsletter per E-Mail (20. März 2026, 09:30 Uhr).", "20",
 		},
 		{
 			"agreed again", news, []*consentv1.Event{
 				proven(0, news), eventOn("", withdrawn, 6, news), eventOn("", used, 7, news),
 				proven(13, news), eventOn("", used, 20, news),
 			},
-			"Yes: consent was given 7 days before", "Ja: die Einwilligung wurde 7 Tage vorher erteilt",
+			"Yes: Gave consent to Newsletter by e-mail (14 March 2026, 09:30).",
+			"Ja: Hat eingewilligt: Newsletter per E-Mail (14. März 2026, 09:30 Uhr).",
 			"7",
 		},
 		{
 			"objected", news, []*consentv1.Event{
 				proven(0, news), eventOn("", objected, 10), eventOn("", used, 20, news),
 			},
-			"No: the person objected to advertising 10 days before",
-			"Nein: die Person hat 10 Tage vorher der Werbung widersprochen", "20",
+			"No: Objected to advertising, and the use of the data without consent " +
+				"(11 March 2026, 09:30).",
+			"Nein: Hat der Werbung und der Nutzung der Daten ohne Einwilligung widersprochen " +
+				"(11. März 2026, 09:30 Uhr).", "20",
 		},
 		{
 			"suppressed", news, []*consentv1.Event{
 				proven(0, news), eventOn("", suppressed, 10), eventOn("", used, 20, news),
 			},
-			"No: the person was put on the suppression list 10 days before",
-			"Nein: die Person wurde 10 Tage vorher auf die Sperrliste gesetzt", "20",
+			"No: Was put on the suppression list (11 March 2026, 09:30).",
+			"Nein: Wurde auf die Sperrliste gesetzt (11. März 2026, 09:30 Uhr).", "20",
 		},
 		{
 			"refused under another id", news, []*consentv1.Event{
 				proven(0, news), link, eventOn("1001", refused, 18, news),
 				eventOn("", used, 20, news),
 			},
-			"No: the person was asked, and refused 2 days before",
-			"Nein: die Person wurde gefragt und hat 2 Tage vorher abgelehnt", "20",
+			"No: Refused Newsletter by e-mail (19 March 2026, 09:30, under another id of the " +
+				"person).",
+			"Nein: Hat abgelehnt: Newsletter per E-Mail (19. März 2026, 09:30 Uhr, unter einer " +
+				"anderen Kennung der Person).", "20",
 		},
 		{
 			"never asked", news, []*consentv1.Event{eventOn("", used, 20, news)},
-			"No: no consent is recorded", "Nein: keine Einwilligung ist erfasst", "20",
+			"No: No consent that applied at that time is recorded.",
+			"Nein: Es ist keine Einwilligung erfasst, die damals galt.", "20",
 		},
 		{
 			"a consent to one message", "back_in_stock/email", []*consentv1.Event{
 				proven(0, "back_in_stock/email"), eventOn("", used, 20, "back_in_stock/email"),
 				eventOn("", used, 21, "back_in_stock/email"),
 			},
-			"Yes: consent was given 20 days before",
-			"Ja: die Einwilligung wurde 20 Tage vorher erteilt", "21",
+			"Yes: Gave consent to Back in stock by e-mail (1 March 2026, 09:30).",
+			"Ja: Hat eingewilligt: Back in stock per E-Mail (1. März 2026, 09:30 Uhr).", "21",
 		},
 		{
 			"dormant", "reminders/email", []*consentv1.Event{
 				proven(-40, "reminders/email"), eventOn("", used, 20, "reminders/email"),
 			},
-			"No: the consent given 2 months before wasn't used for too long",
-			"Nein: die 2 Monate vorher erteilte Einwilligung wurde zu lange nicht genutzt", "20",
+			"No: Gave consent to Reminders by e-mail (20 January 2026, 09:30). The consent " +
+				"hadn't been used for too long.",
+			"Nein: Hat eingewilligt: Reminders per E-Mail (20. Januar 2026, 09:30 Uhr). Die " +
+				"Einwilligung war zu lange nicht genutzt worden.", "20",
 		},
 	}
 	for _, tt := range tests {
@@ -147,11 +156,11 @@ func TestRuling(t *testing.T) {
 					t.Fatal(err)
 				}
 				text := words.DecisionReport(ruling)
-				if got := text.Answer + ": " + text.Why; got != want {
+				if got := text.Answer + ": " + text.why(); got != want {
 					t.Errorf("DecisionReport() in %s = %q, want %q", language, got, want)
 				}
 			}
-			if !ruling.ByLaterRules || ruling.Source == "" {
+			if !ruling.ByLaterRules || ruling.source == "" {
 				t.Errorf("DecisionReport() = %+v, want ByLaterRules and Source set", ruling)
 			}
 			if got := tenant.read(t, anna).unallowed(); got != tt.unallowed {
@@ -194,7 +203,7 @@ func TestRulingSincePolicy(t *testing.T) {
 		}
 		return ruling, words.DecisionReport(ruling)
 	}
-	if now, text := ask(time.Time{}); !now.Allowed || text.Why != "consent was given on 1 March 2026" {
+	if now, text := ask(time.Time{}); !now.Allowed || !strings.Contains(text.why(), "(1 March") {
 		t.Errorf("DecisionReport(now) reason = %q, want ALLOW by the consent of 1 March 2026",
 			text.Why)
 	}
@@ -204,8 +213,8 @@ func TestRulingSincePolicy(t *testing.T) {
 	}
 	tenant.write(t, eventOn(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 1, news))
 	then, text := ask(used)
-	if then.Allowed || !strings.HasPrefix(text.Why, "the consent was withdrawn ") ||
-		len(text.Notes) != 1 || !strings.Contains(text.Notes[0], "allowed it then") {
+	if then.Allowed || !strings.HasPrefix(text.why(), "Opted out of Newsletter") ||
+		len(text.Notes) != 1 || !strings.Contains(text.Notes[0], "consentd allowed it") {
 		t.Errorf("DecisionReport() after a backdated withdrawal = %q with notes %q, want DENY "+
 			"with a note about the original decision", text.Why, text.Notes)
 	}
@@ -250,13 +259,13 @@ func TestUsesByRulesOfTheirTime(t *testing.T) {
 	tenant.write(t, early)
 	file := tenant.read(t, anna)
 	events := file.Subjects[0].Events
-	if v := file.Subjects[0].Denied[events[2]]; v == nil || v.Reason != consent.ReasonNoBasis {
+	if v := file.Subjects[0].Denied[events[2]]; v.reason() != consent.ReasonNoBasis {
 		t.Errorf("denial for the use of a not yet declared permission = %+v, want ReasonNoBasis", v)
 	}
 	if v := file.Subjects[0].Denied[events[1]]; v != nil {
-		t.Errorf("denial for the use under the first policy = %s, want none", v.Reason)
+		t.Errorf("denial for the use under the first policy = %s, want none", v.reason())
 	}
-	if v := file.Subjects[0].Denied[events[3]]; v == nil || v.Reason != consent.ReasonNoticeOutdated {
+	if v := file.Subjects[0].Denied[events[3]]; v.reason() != consent.ReasonNoticeOutdated {
 		t.Errorf("denial for the use under the second policy = %+v, want ReasonNoticeOutdated", v)
 	}
 }
@@ -284,9 +293,12 @@ func TestRulingPage(t *testing.T) {
 			}
 		}
 		wanted := map[string][]string{
-			"en": {"Was this allowed? No: the consent was withdrawn 14 days before.", "Art. 7(3) GDPR"},
+			"en": {
+				"Was this allowed? No.", "Opted out of Newsletter by e-mail (7 March",
+				"Art. 7(3) GDPR",
+			},
 			"de": {
-				"War das erlaubt? Nein: die Einwilligung wurde 14 Tage vorher widerrufen.",
+				"War das erlaubt? Nein.", "Hat widerrufen: Newsletter per E-Mail (7. März",
 				"Art. 7 Abs. 3 DSGVO",
 			},
 		}
@@ -325,9 +337,8 @@ func TestCustomerOptsOut(t *testing.T) {
 		}
 	}
 
-	for _, tt := range []struct{ permission, why, source string }{
-		{news, "the consent was withdrawn ", "Art. 7(3)"},
-		{offers, "the person opted out of other advertising to this address ", "Art. 21(2)"},
+	for _, tt := range []struct{ permission, source string }{
+		{news, "Art. 7(3)"}, {offers, "Art. 21(2)"},
 	} {
 		for _, at := range []time.Time{{}, onDay(20).AsTime()} {
 			report, err := tenant.DecisionReport(t.Context(), anna, tt.permission, at)
@@ -336,14 +347,21 @@ func TestCustomerOptsOut(t *testing.T) {
 			}
 
 			got := words.DecisionReport(report)
-			if !strings.HasPrefix(got.Why, tt.why) || !strings.HasPrefix(got.Source, tt.source) {
-				t.Errorf("DecisionReport(%s, %v) reason, source = %q, %q, want prefixes %q, %q",
-					tt.permission, at, got.Why, got.Source, tt.why, tt.source)
-			}
-			if !report.Since.Equal(left.GetOccurredAt().AsTime()) {
-				t.Errorf("DecisionReport(%s, %v).Since = %v, want the time of the withdrawal",
-					tt.permission, at, report.Since)
+			const why = "Opted out of Newsletter by e-mail (7 March 2026, 09:30)."
+			if got.why() != why || !strings.HasPrefix(got.Source, tt.source) {
+				t.Errorf("DecisionReport(%s, %v) reason, source = %q, %q, want %q, %q",
+					tt.permission, at, got.Why, got.Source, why, tt.source)
 			}
 		}
 	}
+}
+
+func (text *DecisionReportText) why() string { return strings.Join(text.Why, " ") }
+
+// reason returns the reason for a use's first denied permission, or ReasonConsent for nil.
+func (u *DeniedUse) reason() consent.Reason {
+	if u == nil {
+		return consent.ReasonConsent
+	}
+	return u.decisions[0].Reason
 }

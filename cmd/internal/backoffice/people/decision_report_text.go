@@ -19,15 +19,14 @@ import (
 type DecisionReportText struct {
 	Title   string // the permission's title
 	At      string
-	Answer  string // such as "Yes", "No", "Only for similar goods" or "Not known"
-	Why     string // a clause that follows Answer; in letters, a full sentence
+	Answer  string   // such as "Yes", "No", "Only for similar goods" or "Not known"
+	Why     []string // the sentences that explain Answer
 	Notes   []string
-	Facts   []Fact // the use, the consent and the blocking event, each with its proof
+	Facts   []Fact // the use, the consent and the blocking events, each with its proof
 	Policy  string // describes the policy version
 	Version int64  // the policy version, or 0
 	Source  string // the rule's legal source
 	Events  []EventText
-	Callers []string // when and by whom each event was recorded; "" if unknown
 }
 
 // DecisionReport renders a report as text.
@@ -38,12 +37,12 @@ func (w *Renderer) DecisionReport(r *DecisionReport) *DecisionReportText {
 		Title:   then.Permission(r.Permission),
 		At:      w.Time(r.At),
 		Version: r.Policy.GetVersion(),
-		Source:  w.source(r.Source),
+		Source:  w.source(r.source),
 		Notes:   then.notes(r),
 		Facts:   w.proof(r),
 	}
-	if at := r.moment(); !at.isExact {
-		text.At = w.eventTime(at)
+	if r.use != nil {
+		text.At = w.eventTime(r.use.moment())
 	}
 	text.Answer, text.Why = then.answerAndWhy(r)
 
@@ -57,33 +56,31 @@ func (w *Renderer) DecisionReport(r *DecisionReport) *DecisionReportText {
 
 	if w.forStaff {
 		w.addForStaff(text, r, born)
-	} else {
-		text.Why = then.whyForPerson(r)
 	}
 
+	isElsewhere := map[*consentv1.RecordedEvent]bool{}
+	for _, block := range r.blocks {
+		isElsewhere[block.recorded] = block.isElsewhere()
+	}
 	for _, ev := range r.Events {
-		shown := then.Event(ev)
-		if r.ground.isElsewhere && ev == r.ground.recorded {
+		shown := then.Event(narrowed(ev, r.Permission))
+		if isElsewhere[ev] {
 			shown.Details = append(shown.Details, capitalize(w.underAnotherID()))
 		}
 		text.Events = append(text.Events, shown)
-		text.Callers = append(text.Callers, w.recordedBy(ev))
 	}
 	return text
 }
 
-// addForStaff adds the staff-only details: the age that caused a denial, a note if that age was
-// recorded later, and the policy version. born is the event with the birth date, or nil.
+// addForStaff adds the staff-only details: a note if the age that caused a denial was recorded
+// later, and the policy version. born is the event with the birth date, or nil.
 func (w *Renderer) addForStaff(
 	text *DecisionReportText, r *DecisionReport, born *consentv1.RecordedEvent,
 ) {
-	if age := w.age(born.GetEvent()); age != "" && isAgeReason(r.Reason) {
-		text.Why += " (" + age + ")"
-	}
-	if recordedAt := born.GetStamp().AsTime(); !r.Allowed && recordedAt.After(r.At) {
-		text.Notes = append(text.Notes, w.dated(words{
-			"The age was only recorded %s.", "Das Alter wurde erst %s erfasst.",
-		}, w.onDay(moment{at: recordedAt, isExact: true})))
+	if recordedAt := born.GetStamp().AsTime(); isAgeReason(r.Reason) && recordedAt.After(r.At) {
+		text.Notes = append(text.Notes, fmt.Sprintf(w.say(words{
+			"The age was only recorded on %s.", "Das Alter wurde erst am %s erfasst.",
+		}), w.day(recordedAt.In(w.zone))))
 	}
 
 	if r.Policy != nil {
@@ -93,85 +90,36 @@ func (w *Renderer) addForStaff(
 	}
 }
 
-// answerAndWhy returns the text for the answer and its reason.
-func (w *Renderer) answerAndWhy(r *DecisionReport) (answer, why string) {
-	switch g := w.unorderedGround(r); {
-	case r.Unknown && r.isErased:
-		return w.say(words{"Not known", "Nicht bekannt"}), w.say(words{
-			"the data has been erased since, apart from any proof that must be kept",
-			"die Daten wurden seitdem gelöscht, bis auf etwaige aufzubewahrende Nachweise",
-		})
-	case r.Unknown:
-		return w.say(words{"Not known", "Nicht bekannt"}), w.say(words{
-			"entries of that time have been removed since, or can't be read",
-			"Einträge aus dieser Zeit wurden seitdem entfernt oder sind nicht lesbar",
-		})
-	case r.Unclear:
-		return w.say(words{"Unclear", "Unklar"}), w.why(r)
-	case g.exists():
-		return w.say(words{"Unclear", "Unklar"}), w.whyUnordered(r, g)
-	case r.Allowed:
-		return w.say(words{"Yes", "Ja"}), w.why(r)
+// answerAndWhy returns the text for the answer, and the sentences that explain it.
+func (w *Renderer) answerAndWhy(r *DecisionReport) (answer string, why []string) {
+	if r.Unknown {
+		removed := words{
+			"Entries of that time have been removed since, or can't be read.",
+			"Einträge aus dieser Zeit wurden seitdem entfernt oder sind nicht lesbar.",
+		}
+		if r.isErased {
+			removed = words{
+				"The data has been erased since, apart from any proof that must be kept.",
+				"Die Daten wurden seitdem gelöscht, bis auf etwaige aufzubewahrende Nachweise.",
+			}
+		}
+		return w.say(words{"Not known", "Nicht bekannt"}), []string{w.say(removed)}
+	}
+
+	switch why = w.statements(&r.PastDecision); {
+	case r.IsUnclear():
+		return w.say(words{"Unclear", "Unklar"}), why
 	case r.Partly:
-		return w.only(r.Reason), w.why(r)
-	case r.Elsewhere != nil && w.forStaff:
-		return w.say(words{"Not under this id", "Nicht unter dieser Kennung"}), w.why(r)
+		return w.only(r.Reason), why
+	case r.Allowed:
+		return w.say(words{"Yes", "Ja"}), why
 	case r.Elsewhere != nil:
-		return w.say(words{
+		return w.forReader(words{
 			"Not under this address or number", "Nicht unter dieser Adresse oder Nummer",
-		}), w.why(r)
+		}, words{"Not under this id", "Nicht unter dieser Kennung"}), why
 	default:
-		return w.say(words{"No", "Nein"}), w.why(r)
+		return w.say(words{"No", "Nein"}), why
 	}
-}
-
-// unorderedGround returns a blocking event that is stored after the report's time, but that may
-// have come first, and would then have denied the report's permission.
-func (w *Renderer) unorderedGround(r *DecisionReport) ground {
-	at := r.moment()
-	for _, g := range r.later {
-		if w.mayPrecede(momentOf(g.event()), at) {
-			return g
-		}
-	}
-	return ground{}
-}
-
-// whyUnordered returns the reason why it is unknown whether g preceded the report's time.
-func (w *Renderer) whyUnordered(r *DecisionReport, g ground) string {
-	why := words{
-		"the exact time of this use isn't known, so another entry (%s) may be earlier",
-		"die genaue Zeit dieser Nutzung ist nicht bekannt, ein anderer Eintrag (%s) kann daher " +
-			"früher liegen",
-	}
-	switch blocking := momentOf(g.event()); {
-	case blocking.isUndated:
-		why = words{
-			"an entry (%s) has no date of its own, and may be earlier",
-			"ein Eintrag (%s) hat kein eigenes Datum und kann früher liegen",
-		}
-	case w.mayPrecede(blocking, moment{at: r.At, isExact: true}):
-		why = words{
-			"an entry of the same day (%s) has no time of day, and may be earlier",
-			"ein Eintrag vom selben Tag (%s) hat keine Uhrzeit und kann früher liegen",
-		}
-	}
-	return fmt.Sprintf(w.say(why), w.groundName(g))
-}
-
-// whyForPerson returns the reason for a decision as a sentence of a letter.
-func (w *Renderer) whyForPerson(r *DecisionReport) string {
-	if r.Unknown || w.unorderedGround(r).exists() {
-		_, why := w.answerAndWhy(r)
-		return capitalize(why) + "."
-	}
-
-	// A sentence in the present tense would be false if the blocking event has since been lifted.
-	// The sentences for an objection are in the past tense already, and say what it was about.
-	if r.ground.exists() && r.ground.kind() != event.Objected && !r.IsNow {
-		return w.hadHappened(r.ground)
-	}
-	return w.say(w.sentences(r.cause()).Person)
 }
 
 // capitalize returns text with an uppercase first letter.
@@ -205,8 +153,10 @@ func (w *Renderer) notes(r *DecisionReport) (notes []string) {
 		}
 		why := rules.ReasonSentences(consent.Reason(r.Then.GetReason())).Staff
 		notes = append(notes, fmt.Sprintf(w.say(words{
-			"consentd %s it then, because something was recorded or corrected only later: %s",
-			"consentd hat es damals %s, weil etwas erst später erfasst oder berichtigt wurde: %s",
+			"Something was recorded or corrected only later. By what was recorded then, " +
+				"consentd %s it: %s",
+			"Etwas wurde erst später erfasst oder berichtigt. Nach dem damals Erfassten hat " +
+				"consentd es %s: %s",
 		}), w.say(answer), w.say(why)))
 	}
 	return notes
@@ -220,6 +170,9 @@ func (w *Renderer) linkedNote(r *DecisionReport) string {
 	}
 
 	linked := w.Answer(*r.Elsewhere)
+	if !r.IsNow {
+		linked.Why = w.say(rules.ReasonSentences(r.Elsewhere.reason()).Past)
+	}
 	return fmt.Sprintf(w.forReader(words{
 		"Under another address or number of yours: %s. %s",
 		"Unter einer anderen Adresse oder Nummer von Ihnen: %s. %s",
@@ -241,7 +194,7 @@ func (w *Renderer) forReader(person, staff words) string {
 type cause struct {
 	reason     consent.Reason
 	permission string
-	ground     ground
+	ground     *entry // nil if unknown
 	// isUnclear is set if the person may have been too young, but only their date of birth can
 	// settle that.
 	isUnclear       bool
@@ -262,8 +215,6 @@ func (w *Renderer) sentences(c cause) rules.Sentences {
 				"Sie waren vielleicht zu jung. Um sicher zu sein, brauchen wir Ihr Geburtsdatum."},
 			Staff: words{"The person may have been too young: ask for the date of birth.",
 				"Die Person war vielleicht zu jung: bitte nach dem Geburtsdatum fragen."},
-			Report: words{"ask for the date of birth, as the person may have been too young",
-				"bitte nach dem Geburtsdatum fragen, denn die Person war vielleicht zu jung"},
 		}
 	// The default wording for this reason refers to the person's age, but an adult can have a
 	// guardian too.
@@ -271,8 +222,7 @@ func (w *Renderer) sentences(c cause) rules.Sentences {
 		return rules.Sentences{
 			Person: words{"Your parent or guardian refused this.",
 				"Ihre Sorgeberechtigten haben das abgelehnt."},
-			Staff:  words{"A parent or guardian refused.", "Die Sorgeberechtigten haben abgelehnt."},
-			Report: words{"a parent or guardian refused", "die Sorgeberechtigten haben abgelehnt"},
+			Staff: words{"A parent or guardian refused.", "Die Sorgeberechtigten haben abgelehnt."},
 		}
 	// An objection to advertising includes profiling for it: Art. 21(2) GDPR.
 	case c.reason == consent.ReasonObjectedMarketing && p != nil && p.ProfilingForMarketing:
@@ -281,41 +231,19 @@ func (w *Renderer) sentences(c cause) rules.Sentences {
 				"Sie haben der Profilbildung für Werbung widersprochen."},
 			Staff: words{"Objected to profiling for advertising.",
 				"Hat der Profilbildung für Werbung widersprochen."},
-			Report: words{"the person objected to profiling for advertising %s",
-				"die Person hat %s der Profilbildung für Werbung widersprochen"},
 		}
 	}
 	return rules.ReasonSentences(c.reason)
 }
 
-// why returns the reason for a decision, with the time of the deciding event.
-func (w *Renderer) why(r *DecisionReport) string {
-	reason := w.sentences(r.cause()).Report
-	switch {
-	case r.byOtherOptOut:
-		reason = words{"the person opted out of other advertising to this address %s",
-			"die Person hat %s andere Werbung an diese Adresse abgelehnt"}
-	case r.ground.kind() == event.Withdrawn && r.consentEvent() == nil:
-		reason = words{"the person opted out %s", "die Person hat sich %s abgemeldet"}
-	}
-
-	since := decidingMoment(r.Since, r.ground, r.consentEvent())
-	if r.IsNow || r.Since.IsZero() {
-		return w.dated(reason, w.onDay(since))
-	}
-	return w.dated(reason, w.before(since, r.moment()))
-}
-
-// dated inserts a time phrase, which may be empty, into a sentence.
-func (w *Renderer) dated(sentence words, when string) string {
-	text := strings.ReplaceAll(w.say(sentence), "%s", when)
-	return strings.TrimSpace(strings.NewReplacer("  ", " ", " ,", ",", " .", ".").Replace(text))
-}
-
-// proof returns the use that a report is about, its consent and its blocking event, each with its
+// proof returns the use that a report is about, its consent and its blocking events, each with its
 // evidence.
 func (w *Renderer) proof(r *DecisionReport) []Fact {
-	return slices.Concat(w.useProof(r), w.consentProof(r), w.groundProof(r))
+	facts := slices.Concat(w.useProof(r), w.consentProof(r))
+	for _, block := range r.blocks {
+		facts = append(facts, w.blockProof(block)...)
+	}
+	return facts
 }
 
 // useProof returns the messages or other uses at the report's time.
@@ -342,21 +270,26 @@ func (w *Renderer) appendFact(facts []Fact, name words, value string) []Fact {
 // consentProof returns the consent behind a report, with its evidence and its notice.
 func (w *Renderer) consentProof(r *DecisionReport) []Fact {
 	title := words{"Consent", "Einwilligung"}
-	given := r.consentEvent()
-	if given == nil {
-		if r.Unknown {
-			// Don't claim that no consent was recorded, because an erasure may have removed it.
-			return nil
-		}
-		if r.ground.event().GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED {
-			return nil // the invalid consent is listed as the ground
-		}
+	isInvalidConsent := func(e *entry) bool { return e.Kind == event.Granted }
+	switch {
+	case r.consent != nil:
+	case r.Unknown:
+		// Don't claim that no consent was recorded, because an erasure may have removed it.
+		return nil
+	case r.blocks.first(isInvalidConsent) != nil:
+		return nil // it is listed among the blocking events
+	case r.IsNow:
 		return w.appendFact(nil, title, w.say(words{"none is recorded", "keine ist erfasst"}))
+	default:
+		return w.appendFact(nil, title, w.say(words{
+			"none is recorded for that time", "für diese Zeit ist keine erfasst",
+		}))
 	}
 
-	facts := w.appendFact(nil, title, w.eventTime(momentOf(given.GetEvent())))
-	if confirmed := r.confirmationOf(given); confirmed != nil {
-		at := w.eventTime(momentOf(confirmed))
+	given := r.consent.recorded
+	facts := w.appendFact(nil, title, w.eventTime(r.consent.moment()))
+	if r.confirmation != nil {
+		at := w.eventTime(r.confirmation.moment())
 		facts = w.appendFact(facts, words{"Confirmed", "Bestätigt"}, at)
 	}
 	evidence := given.GetEvent().GetEvidence()
@@ -380,41 +313,19 @@ func (w *Renderer) consentProof(r *DecisionReport) []Fact {
 	return w.appendFact(facts, words{"Recorded", "Erfasst"}, w.recordedBy(given))
 }
 
-// confirmationOf returns the first confirmation between a consent and the report's time, or nil.
-func (r *DecisionReport) confirmationOf(given *consentv1.RecordedEvent) *consentv1.Event {
-	for _, recorded := range r.Events {
-		ev := recorded.GetEvent()
-		isConfirmation := ev.GetKind() == consentv1.EventKind_EVENT_KIND_CONFIRMED
-		if !isConfirmation || recorded.GetRetractedAt() != nil {
-			continue
-		}
-
-		at := ev.GetOccurredAt()
-		if timeOf(at) >= timeOf(given.GetEvent().GetOccurredAt()) && !at.AsTime().After(r.At) {
-			return ev
-		}
-	}
-	return nil
-}
-
-// groundProof returns the blocking event behind a report under the name of its kind, with its
-// evidence.
-func (w *Renderer) groundProof(r *DecisionReport) []Fact {
-	g := cmp.Or(r.ground, w.unorderedGround(r))
-	if !g.exists() {
-		return nil
-	}
-
-	at := w.eventTime(momentOf(g.event()))
-	if g.isElsewhere {
+// blockProof returns a blocking event under the name of its kind, with its evidence.
+func (w *Renderer) blockProof(block *entry) []Fact {
+	at := w.eventTime(block.moment())
+	if block.isElsewhere() {
 		at += ", " + w.underAnotherID()
 	}
-	facts := []Fact{{Name: capitalize(w.groundName(g)), Value: at}}
-	if g.recorded.GetStamp() == nil {
+	facts := []Fact{{Name: capitalize(w.blockName(block)), Value: at}}
+	if block.recorded.GetStamp() == nil {
 		return facts // the evidence is unknown, which doesn't mean that there is none
 	}
 
-	proof, recorded := w.proofOf(g.event().GetEvidence()), w.recordedBy(g.recorded)
+	proof := w.proofOf(block.recorded.GetEvent().GetEvidence())
+	recorded := w.recordedBy(block.recorded)
 	facts = w.appendFact(facts, words{"Proof of that", "Nachweis dazu"}, proof)
 	return w.appendFact(facts, words{"That was recorded", "Erfasst wurde das"}, recorded)
 }
@@ -457,23 +368,4 @@ func (w *Renderer) recordedBy(e *consentv1.RecordedEvent) string {
 		text += w.say(words{", by ", ", von "}) + e.GetCaller()
 	}
 	return text
-}
-
-// PastDecision returns the reason why a use wasn't allowed, with the date of the deciding event. If
-// the use had several permissions, it names each one that was denied.
-func (w *Renderer) PastDecision(v *PastDecision) string {
-	var parts []string
-	for _, denial := range v.denials() {
-		sentence := w.sentences(denial.cause()).Report
-		if denial.ground.kind() == event.Withdrawn {
-			sentence = words{"the person had opted out %s", "die Person hatte sich %s abgemeldet"}
-		}
-
-		why := w.dated(sentence, w.onDay(decidingMoment(denial.Since, denial.ground, nil)))
-		if v.isOneOfSeveral {
-			why = w.Permission(denial.Permission) + " (" + why + ")"
-		}
-		parts = append(parts, why)
-	}
-	return w.list(parts)
 }

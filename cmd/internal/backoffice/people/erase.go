@@ -27,10 +27,15 @@ type Receipt struct {
 	// MayHaveOtherIDs is true if a link names an id that wasn't part of this erasure. That id's
 	// data remains unless it was erased separately.
 	MayHaveOtherIDs bool `json:"linked_ids"`
+	// AreOthersErased is true if the id has linked ids, and all are erased. File.Receipt sets it.
+	AreOthersErased bool `json:"-"`
 	// AgeErased is true if the erasure removed a minor's birth date. The person is treated as an
 	// adult if they consent again.
 	AgeErased bool `json:"age_erased,omitzero"`
 }
+
+// HasCounts reports whether the receipt knows which events were removed.
+func (r *Receipt) HasCounts() bool { return r.Erased != nil }
 
 // Kept counts the events that an erasure retains for one reason.
 type Kept struct {
@@ -83,6 +88,26 @@ func (t *Tenant) Erase(
 	}
 	receipts, _ := t.receipts(reading, r, reply, before) // the erasure succeeded regardless
 	return reply, receipts, nil
+}
+
+// Receipt returns the receipt for an erasure that the file's first id already has. Its Erased field
+// is nil, because the removed events are no longer known.
+func (f *File) Receipt(erasure *consentv1.Event) *Receipt {
+	subject := &f.Subjects[0]
+	receipt := &Receipt{
+		Subject:         subject.ID,
+		MayHaveOtherIDs: f.MayHaveOtherIDs() && !subject.areOthersErased,
+		AreOthersErased: subject.areOthersErased,
+	}
+
+	// The server may still be removing a long history, so count only what will remain. The
+	// prediction adds the erasure a second time.
+	held := storedData{events: subject.Events}
+	left := held.expectedAfter(erasure, timestamppb.New(f.ReadAt), f.policy.Policy).events
+	for _, e := range left[:len(left)-1] {
+		receipt.keep(e, f.policy.Policy)
+	}
+	return receipt
 }
 
 // storedData is the data stored under an id, before or after an erasure.

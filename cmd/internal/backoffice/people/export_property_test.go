@@ -388,7 +388,7 @@ func TestTranslationsAreComplete(t *testing.T) {
 	missing := func(text words) bool { return slices.Contains(text[:], "") }
 	for n := range consentv1.Reason_name {
 		says := rules.ReasonSentences(consent.Reason(n))
-		if n != 0 && (missing(says.Person) || missing(says.Staff) || missing(says.Report)) {
+		if n != 0 && (missing(says.Person) || missing(says.Staff) || missing(says.Past)) {
 			t.Errorf("missing translation for reason %v", consentv1.Reason(n))
 		}
 	}

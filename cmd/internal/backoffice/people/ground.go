@@ -2,7 +2,6 @@ package people
 
 import (
 	"slices"
-	"time"
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules"
@@ -29,61 +28,20 @@ func invalidatesAll(e *consentv1.Event) bool {
 	return ev.Kind == event.Invalidated && ev.Scope.IsEmpty()
 }
 
-// ground is a blocking event that may be the cause of a denial. The zero value means none.
-//
-// A reason doesn't tell which kind of event caused it. For example, an erasure under a linked id
-// denies as WITHDRAWN. So documents take an event's name from its ground, never from the reason.
-type ground struct {
-	// recorded has no stamp and no evidence if it was rebuilt from a record's linked denials.
-	recorded    *consentv1.RecordedEvent
-	isElsewhere bool // the event was recorded under another id of the person
-}
+// A ground is the blocking event behind a current denial. The reason doesn't tell which kind of
+// event it is. For example, an erasure under a linked id denies as WITHDRAWN. So documents take an
+// event's name from its ground, never from the reason.
 
-func (g ground) exists() bool            { return g.recorded != nil }
-func (g ground) event() *consentv1.Event { return g.recorded.GetEvent() }
-func (g ground) at() consent.Time        { return timeOf(g.event().GetOccurredAt()) }
-
-// kind returns the event's kind. A consent by an invalid method acts as an invalidation.
-func (g ground) kind() event.Kind {
-	if kind := event.Kind(g.event().GetKind()); kind != event.Granted {
-		return kind
+// blockingKind returns the kind of a blocking event, or zero for nil. A consent by an invalid
+// method acts as an invalidation.
+func (e *entry) blockingKind() event.Kind {
+	switch {
+	case e == nil:
+		return 0
+	case e.Kind == event.Granted:
+		return event.Invalidated
 	}
-	return event.Invalidated
-}
-
-// grounds holds the blocking events that apply to one id.
-type grounds []ground
-
-// groundsOf returns the blocking events of f.Subjects[n], and those that it shares with its linked
-// ids and with the file's other ids.
-func (f *File) groundsOf(n int) (all grounds) {
-	subject := &f.Subjects[n]
-	others := slices.Concat(f.Subjects[:n], f.Subjects[n+1:])
-	addLinked := func(s *Subject) {
-		for _, mark := range s.Record.GetLinkedDenials() {
-			if e := eventOfMark(mark); EventOf(e).IsDenial() && mark.GetAt() != nil {
-				all = append(all, ground{&consentv1.RecordedEvent{Event: e}, true})
-			}
-		}
-	}
-
-	addLinked(subject)
-	for i := range others {
-		addLinked(&others[i])
-		for _, e := range effectiveEvents(others[i].Events) {
-			if event.Kind(e.GetEvent().GetKind()).IsShared() {
-				all = append(all, ground{e, true})
-			}
-		}
-	}
-
-	// The id's own events come last, so that they win a tie in grounds.behind.
-	for _, e := range effectiveEvents(subject.Events) {
-		if EventOf(e.GetEvent()).IsDenial() {
-			all = append(all, ground{e, false})
-		}
-	}
-	return all
+	return e.Kind
 }
 
 // blockingKinds returns the kinds of blocking events that cause a reason.
@@ -95,109 +53,73 @@ func blockingKinds(reason consent.Reason) []event.Kind {
 		func(kind event.Kind) bool { return !kind.IsDenial() })
 }
 
-// behind returns the ground of a decision at a time: the latest event that can cause its reason.
-// since is the time of the deciding event, or zero if that is unknown.
-func (all grounds) behind(
-	reason consent.Reason, permission string, at consent.Time, since time.Time,
-) (found ground) {
-	kinds := blockingKinds(reason)
-	covers := false
-	for _, g := range all {
-		if !slices.Contains(kinds, g.kind()) || g.at() > at {
-			continue
-		}
-
-		ev := EventOf(g.event())
-		switch {
-		case since.IsZero():
-			if ev.Covers(permission) && g.at() >= found.at() {
-				found = g
-			}
-		// The deciding event needn't cover the permission. It may be an opt-out from other
-		// advertising, or from a former name of the permission.
-		case g.at() == consent.TimeOf(since) && (ev.Covers(permission) || !covers):
-			found, covers = g, ev.Covers(permission)
-		}
-	}
-	return found
-}
-
-// mark sets the ground of each answer, which is a decision at the given time.
-func (all grounds) mark(answers []Answer, at consent.Time) {
-	for i := range answers {
-		a := &answers[i]
-		a.ground = all.behind(a.today().reason(), a.Permission, at, time.Time{})
-	}
+// groundOf returns the latest blocking event that can cause an answer's reason, or nil.
+func (h history) groundOf(a Answer) *entry {
+	kinds := blockingKinds(a.reason())
+	return h.last(func(e *entry) bool {
+		return e.IsDenial() && slices.Contains(kinds, e.blockingKind()) && e.Covers(a.Permission)
+	})
 }
 
 // After returns a with its ground, if a is the decision for an id after a write of events, and the
 // write caused its denial. The id is empty for a linked id that the write doesn't name.
 func (a Answer) After(events []*consentv1.Event, id string) Answer {
-	var all grounds
-	for _, e := range events {
-		isElsewhere := e.GetSubject() != id
-		if ev := EventOf(e); ev.IsDenial() && (!isElsewhere || ev.Kind.IsShared()) {
-			all = append(all, ground{&consentv1.RecordedEvent{Event: e}, isElsewhere})
+	var written history
+	for _, ev := range events {
+		e := newEntry(&consentv1.RecordedEvent{Event: ev}, "")
+		if ev.GetSubject() != id {
+			e.otherID = ev.GetSubject()
+		}
+		if !e.isElsewhere() || e.Kind.IsShared() {
+			written = append(written, e)
 		}
 	}
 
-	a.ground = all.behind(a.reason(), a.Permission, event.MaxTime, time.Time{})
+	a.ground = written.groundOf(a)
 	return a
-}
-
-// markUse sets the ground of the decision on a use, which may be nil.
-func (all grounds) markUse(v *PastDecision) {
-	if v == nil {
-		return
-	}
-	v.ground = all.behind(v.Reason, v.Permission, consent.TimeOf(v.At), v.Since)
-	if v.ground.exists() {
-		v.Since = v.ground.at().Std()
-	}
 }
 
 // groundSentences returns the explanations of a denial, if the sentences for its reason would
 // misname its ground.
-func groundSentences(reason consent.Reason, g ground) (sentences rules.Sentences, found bool) {
-	isByErasure := g.kind() == event.Erased && reason != consent.ReasonErased
+func groundSentences(reason consent.Reason, ground *entry) (sentences rules.Sentences, found bool) {
+	if ground == nil {
+		return rules.Sentences{}, false
+	}
+
+	isByErasure := ground.Kind == event.Erased && reason != consent.ReasonErased
 	switch {
-	case isMove(g.event()):
+	case isMove(ground.recorded.GetEvent()):
 		return rules.Sentences{
 			Person: words{"You gave up this address or number.",
 				"Sie haben diese Adresse oder Nummer aufgegeben."},
 			Staff: words{"The address or number was given up.",
 				"Die Adresse oder Nummer wurde aufgegeben."},
-			Report: words{"the address or number was given up %s",
-				"die Adresse oder Nummer wurde %s aufgegeben"},
 		}, true
-	case isByErasure && g.isElsewhere:
+	case isByErasure && ground.isElsewhere():
 		return rules.Sentences{
 			Person: words{"Your data under another address or number was erased.",
 				"Ihre Daten unter einer anderen Adresse oder Nummer wurden gelöscht."},
 			Staff: words{"Was erased under another id.",
 				"Wurde unter einer anderen Kennung gelöscht."},
-			Report: words{"the data under another id of the person was erased %s",
-				"die Daten unter einer anderen Kennung der Person wurden %s gelöscht"},
 		}, true
 	case isByErasure:
 		return rules.Sentences{
 			Person: words{"Your earlier data was erased.", "Ihre früheren Daten wurden gelöscht."},
 			Staff:  words{"Earlier data was erased.", "Frühere Daten wurden gelöscht."},
-			Report: words{"the data was erased %s", "die Daten wurden %s gelöscht"},
 		}, true
 	}
 	return rules.Sentences{}, false
 }
 
-// groundName returns the lowercase name of a ground's kind, such as "withdrawal".
-func (w *Renderer) groundName(g ground) string {
-	if isMove(g.event()) {
+// blockName returns the lowercase name of a blocking event's kind, such as "withdrawal".
+func (w *Renderer) blockName(block *entry) string {
+	if isMove(block.recorded.GetEvent()) {
 		return w.say(words{"change of address or number", "Wechsel der Adresse oder Nummer"})
 	}
-	if g.event().GetKind() == consentv1.EventKind_EVENT_KIND_GRANTED {
+	if block.Kind == event.Granted {
 		return w.say(words{"invalid consent", "unwirksame Einwilligung"})
 	}
-	return w.say(eventNames[g.kind()])
+	return w.say(eventNames[block.Kind])
 }
 
 // despite returns a sentence for an event that lifts a blocking event, if a blocking event of that
@@ -210,7 +132,7 @@ func (w *Renderer) despite(e *consentv1.Event, answers []Answer) string {
 	}
 
 	for _, a := range answers {
-		isOfThatKind := slices.Contains(ev.Kind.ComparedKinds(), a.ground.kind())
+		isOfThatKind := slices.Contains(ev.Kind.ComparedKinds(), a.ground.blockingKind())
 		if isOfThatKind && ev.Covers(a.Permission) {
 			return w.say(words{"Today, however, this applies: ", "Heute gilt jedoch: "}) +
 				w.Answer(a).Why

@@ -46,15 +46,13 @@ func TestKindsBehindReasons(t *testing.T) {
 		if got := blockingKinds(reason); !isListed || !slices.Equal(got, kinds) {
 			t.Errorf("blockingKinds(%s) = %v, want %v (listed: %t)", reason, got, kinds, isListed)
 		}
-		if len(kinds) > 0 {
-			continue
-		}
 
-		// A reason without a blocking event has a time too, such as that of the request.
-		report := &DecisionReport{Reason: reason, Since: onDay(0).AsTime(), At: onDay(1).AsTime()}
+		// A report explains a reason even if it has no event for it.
+		report := &DecisionReport{At: onDay(1).AsTime()}
+		report.Reason = reason
 		for _, tag := range Languages() {
 			text := rendererOf(t, rulingPolicy, tag, true).DecisionReport(report)
-			if text.Why == "" || len(text.Facts) != 1 {
+			if text.why() == "" || len(text.Facts) != 1 {
 				t.Errorf("DecisionReport(%s) in %s = %+v, want a reason and only the fact that no "+
 					"consent is recorded", reason, tag, text)
 			}
@@ -79,9 +77,9 @@ func TestEveryBlockedAnswerHasItsGround(t *testing.T) {
 				if err != nil {
 					t.Fatalf("DecisionReport(%s): %v", permission, err)
 				}
-				if want := len(blockingKinds(r.Reason)) > 0; r.ground.exists() != want {
-					t.Fatalf("DecisionReport(%s) has reason %s and ground %v; history:\n%v",
-						permission, r.Reason, r.ground.recorded, h.written[n])
+				if isBlockingReason(r.Reason) && len(r.blocks) == 0 {
+					t.Fatalf("DecisionReport(%s) has reason %s and no blocking event; history:\n%v",
+						permission, r.Reason, h.written[n])
 				}
 			}
 		}
@@ -118,6 +116,7 @@ func TestDayWithoutTime(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			tenant := f.tenant(t, rulingPolicy)
+			tenant.Zone = berlin
 			left := eventOn(tt.subject, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 0, tt.permission)
 			left.OccurredAt = timestamppb.New(tt.at)
 			tenant.write(t, append(linkedConsent(), proven(2, news), left)...)
@@ -147,7 +146,7 @@ func TestDayWithoutTime(t *testing.T) {
 			if err := report.Letter(&letter, Letter{Language: "de", Zone: berlin}); err != nil {
 				t.Fatal(err)
 			}
-			const unclear = "Unklar.</strong> Ein Eintrag vom selben Tag (Widerruf) hat keine"
+			const unclear = "Die Antwort hängt davon ab, was zuerst kam"
 			if got := letter.String(); strings.Contains(got, "23:59") ||
 				strings.Contains(got, unclear) != (tt.answer == "Unclear") {
 				t.Errorf("Letter(de) = %s, want the answer %s and no 23:59", got, tt.answer)
@@ -187,7 +186,7 @@ func confirmationOf(t *testing.T, tenant testTenant, tag string, e *consentv1.Ev
 	t.Helper()
 	var letter strings.Builder
 	err := tenant.read(t, anna).Confirmation(&letter, Letter{Language: tag},
-		[]*consentv1.Event{e}, nil)
+		[]*consentv1.Event{e})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -99,10 +99,7 @@ func TestFactsLearnedLater(t *testing.T) {
 				if e.GetEvent().GetKind() != consentv1.EventKind_EVENT_KIND_USED {
 					continue
 				}
-				marked := consent.ReasonConsent
-				if v := file.Subjects[0].Denied[e]; v != nil {
-					marked = v.Reason
-				}
+				marked := file.Subjects[0].Denied[e].reason()
 				ruling, err := tenant.DecisionReport(t.Context(), anna, news, at)
 				if err != nil {
 					t.Fatal(err)
@@ -162,7 +159,8 @@ func TestGroundsOfCustomer(t *testing.T) {
 	sale.OccurredAt = onDay(0)
 	tenant.write(t, sale, described(anna, &consentv1.Attributes{LastSale: new("2026-06-01")}))
 	file, letter := tenant.rulingPages(t, "en")
-	mustHave(t, file, "Only for similar goods: the person is an existing customer", "Sec. 7(3) UWG",
+	mustHave(t, file, "Only for similar goods.", "The rules for existing customers allowed it.",
+		"Sec. 7(3) UWG",
 		"Address from a sale</th><td>yes", "Told how to object</th><td>yes",
 		"Last purchase</th><td>14 February 2026")
 	mustHave(t, letter, "Shop &lt;GmbH&gt;\nMarkt 1", "&lt;Anna&gt;", "Only for similar goods",
@@ -228,7 +226,7 @@ func TestStatedAge(t *testing.T) {
 		{sale, 12, 10, under},
 		{sale, 12, 30, under},
 		{sale, 18, 30, unclear},
-		{link, 12, 30, "o consent is recorded"}, // an adult would be denied, too
+		{link, 12, 30, "No consent that applied"}, // an adult would be denied, too
 	} {
 		for _, id := range []string{anna, "1001"} {
 			tenant, stated := f.tenant(t, hindsightPolicy), described(id, &consentv1.Attributes{})
@@ -251,11 +249,10 @@ func TestStatedAge(t *testing.T) {
 			}
 			texts := []string{file, words.Answer(all[0]).Why}
 			for _, v := range held.Subjects[0].Denied {
-				texts = append(texts, words.PastDecision(v))
+				texts = append(texts, words.DeniedUse(v))
 			}
 			if tt.basis != link {
-				texts = append(texts, letter)
-				mustHave(t, letter, fmt.Sprint(tt.age, " years old"))
+				mustHave(t, letter, "too young", fmt.Sprint(tt.age, " years old"))
 			}
 			var full strings.Builder
 			if err := held.HTML(&full, "en"); err != nil {
@@ -263,7 +260,7 @@ func TestStatedAge(t *testing.T) {
 			}
 			if len(held.Subjects[0].Denied) != 1 ||
 				strings.Contains(full.String(), unclear) != (tt.want == unclear) ||
-				strings.Contains(file, "Unclear: ask for the date of birth") != (tt.want == unclear) ||
+				strings.Contains(file, "allowed? Unclear.") != (tt.want == unclear) ||
 				slices.ContainsFunc(texts, func(s string) bool { return !strings.Contains(s, tt.want) }) {
 				_, texts[0], _ = strings.Cut(file, "<h1>")
 				t.Errorf("age %d stated on day %d for %s: reports = %.150q, want each to "+
@@ -344,7 +341,7 @@ func TestLettersNameGuardiansRefusal(t *testing.T) {
 			tenant.write(t, append(tt.events, born, proven(0, news), mail)...)
 
 			forStaff, aboutMail := tenant.rulingPages(t, "en")
-			if tt.want == refused && !strings.Contains(forStaff, "a parent or guardian refused") {
+			if tt.want == refused && !strings.Contains(forStaff, "A parent or guardian refused") {
 				t.Errorf("report for the authority doesn't mention the guardian's refusal:\n%s",
 					forStaff)
 			}
@@ -395,14 +392,15 @@ func TestChildAsCustomer(t *testing.T) {
 		if len(held.Subjects[0].Denied) != 1 {
 			t.Fatalf("Denied = %v, want 1 entry", held.Subjects[0].Denied)
 		}
-		for _, v := range held.Subjects[0].Denied {
-			ruling, err := tenant.DecisionReport(t.Context(), anna, news, v.At)
+		for use := range held.Subjects[0].Denied {
+			at := use.GetEvent().GetOccurredAt().AsTime()
+			ruling, err := tenant.DecisionReport(t.Context(), anna, news, at)
 			if err != nil {
 				t.Fatal(err)
 			}
 			words, _ := newRenderer("en", held.Zone, held.policy.Policy)
 			text := words.DecisionReport(ruling)
-			if text.Answer != "No" || !strings.Contains(text.Why, "12 years old") ||
+			if text.Answer != "No" || !strings.Contains(fmt.Sprint(text.Facts), "12 years old") ||
 				!strings.Contains(text.Source, "recital 38") || (ruling.Then != nil) != isLater {
 				t.Errorf("DecisionReport() = %+v, want a denial that cites the age and recital "+
 					"38, with Then set: %t", text, isLater)
@@ -432,7 +430,7 @@ func TestConfirmationClaimsOnlyAnswers(t *testing.T) {
 	} {
 		var letter strings.Builder
 		err := tenant.read(t, anna).Confirmation(&letter, Letter{Language: language},
-			[]*consentv1.Event{contract}, nil)
+			[]*consentv1.Event{contract})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -472,8 +470,8 @@ func TestObjectionToProfiling(t *testing.T) {
 	e.Scope = &consentv1.Scope{Everything: true}
 	tenant.write(t, e)
 	file, letter := tenant.rulingPages(t, "de")
-	mustHave(t, file, "vorher der Profilbildung für Werbung widersprochen")
-	mustHave(t, letter, "Sie haben der Profilbildung für Werbung widersprochen.")
+	mustHave(t, file, "Hat der Profilbildung für Werbung widersprochen (1. März")
+	mustHave(t, letter, "Sie haben der Profilbildung für Werbung widersprochen (1. März")
 }
 
 // TestAgeStaysAge checks that a stated age is shown as an age, not as a birth date. It is recorded

@@ -6,8 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -45,18 +43,16 @@ func (l Letter) write(
 }
 
 // Confirmation writes a letter that confirms the recorded events to the person, and shows the
-// current answer for each permission. receipt is nil except for an erasure.
-func (f *File) Confirmation(
-	to io.Writer, l Letter, events []*consentv1.Event, receipt *Receipt,
-) error {
+// current answer for each permission. For an erasure, it says what is kept.
+func (f *File) Confirmation(to io.Writer, l Letter, events []*consentv1.Event) error {
 	return l.write(to, "confirmation", f.policy.Policy, f.ReadAt, func(w *Renderer) any {
 		var body struct {
 			Subject         string
 			Events          []EventText
-			Kept            []Fact // why entries are kept, and until when
+			Receipt         *Receipt // nil except for an erasure
+			Kept            []Fact   // why entries are kept, and until when
 			Answers         []pageAnswer
 			MayHaveOtherIDs bool
-			IsErasure       bool
 		}
 		body.Subject = f.Subjects[0].ID
 		body.Answers = w.answers(f)
@@ -66,11 +62,13 @@ func (f *File) Confirmation(
 			shown := w.Event(&consentv1.RecordedEvent{Event: e})
 			shown.After = w.despite(e, f.Subjects[0].Answers)
 			body.Events = append(body.Events, shown)
-			body.IsErasure = body.IsErasure || e.GetKind() == consentv1.EventKind_EVENT_KIND_ERASED
+			if e.GetKind() == consentv1.EventKind_EVENT_KIND_ERASED {
+				body.Receipt = f.Receipt(e)
+			}
 		}
-		for i := 0; receipt != nil && i < len(receipt.Kept); i++ {
-			kept := Fact{Name: w.Kept(receipt.Kept[i])}
-			if until := receipt.Kept[i].Until; until != nil {
+		for i := 0; body.Receipt != nil && i < len(body.Receipt.Kept); i++ {
+			kept := Fact{Name: w.Kept(body.Receipt.Kept[i])}
+			if until := body.Receipt.Kept[i].Until; until != nil {
 				kept.Value = w.day(until.In(w.zone))
 			}
 			body.Kept = append(body.Kept, kept)
@@ -173,12 +171,11 @@ func (f *File) LacksTexts() bool {
 	return false
 }
 
-// UsesAfterDenials returns the number of uses that the letter discloses as following an opt-out, a
-// restriction or an erasure.
-func (f *File) UsesAfterDenials() (n int) {
+// MarkedUses returns the number of uses that the letter marks as not allowed or unclear.
+func (f *File) MarkedUses() (n int) {
 	for i := range f.Subjects {
-		for _, v := range f.Subjects[i].Denied {
-			if slices.ContainsFunc(v.denials(), isDisclosed) {
+		for _, use := range f.Subjects[i].Denied {
+			if use.disclosed() != nil {
 				n++
 			}
 		}
@@ -186,46 +183,32 @@ func (f *File) UsesAfterDenials() (n int) {
 	return n
 }
 
-// isDisclosed reports whether a letter tells the person about a use after its blocking event. A
-// bounce or an invalidation isn't the person's choice.
-func isDisclosed(v *PastDecision) bool { return v.ground.kind().IsShared() }
-
-// afterDenial returns the sentences that tell a person that their data was used after an opt-out,
-// a restriction or an erasure, against a guardian's refusal, or while they were too young. If the
-// use had several permissions, each sentence names its own. It returns "" for other reasons.
-func (w *Renderer) afterDenial(first *PastDecision) string {
-	var sentences []string
-	for _, v := range first.denials() {
-		var sentence string
-		switch isByGuardian := v.guardianRefused && v.Reason == consent.ReasonMinorNoGuardian; {
-		case v.Unclear || isByGuardian:
-			sentence = w.say(w.sentences(v.cause()).Person)
-		case isAgeReason(v.Reason):
-			sentence = w.say(words{"You were too young for this.", "Dafür waren Sie zu jung."})
-		case isDisclosed(v):
-			sentence = w.hadHappened(v.ground)
-		default:
-			continue
-		}
-
-		if first.isOneOfSeveral {
-			sentence = w.Permission(v.Permission) + ": " + sentence
-		}
-		sentences = append(sentences, sentence)
+// disclosed returns the part of a use that a letter marks, or nil. A letter tells a person that
+// their data was used after an opt-out, a restriction or an erasure, against a guardian's refusal,
+// or while they were too young. A bounce or an invalidation alone isn't the person's choice.
+func (u *DeniedUse) disclosed() *DeniedUse {
+	if u == nil {
+		return nil
 	}
-	return strings.Join(sentences, " ")
+
+	part := &DeniedUse{hasSeveral: u.hasSeveral}
+	isShared := func(block *entry) bool { return block.Kind.IsShared() }
+	for _, v := range u.decisions {
+		if isAgeReason(v.Reason) || v.blocks.first(isShared) != nil {
+			part.decisions = append(part.decisions, v)
+		}
+	}
+	if len(part.decisions) == 0 {
+		return nil
+	}
+	return part
 }
 
-// hadHappened returns the sentence that tells a person which blocking event preceded a past time.
-func (w *Renderer) hadHappened(g ground) string {
-	sentence := precedingWords[g.kind()]
-	switch {
-	case isMove(g.event()):
-		sentence = words{"You had given up this address or number %s.",
-			"Sie hatten diese Adresse oder Nummer %s aufgegeben."}
-	case g.kind() == event.Erased && g.isElsewhere:
-		sentence = words{"Your data under another address or number had been erased %s.",
-			"Ihre Daten unter einer anderen Adresse oder Nummer waren %s gelöscht worden."}
+// markOf returns the sentences that a letter adds to a use that it discloses.
+func (w *Renderer) markOf(use *DeniedUse) string {
+	verdict := words{"This wasn't allowed. ", "Das war nicht erlaubt. "}
+	if use.IsUnclear() {
+		verdict = words{"It is unclear whether this was allowed. ", "Ob das erlaubt war, ist unklar. "}
 	}
-	return w.dated(sentence, w.onDay(momentOf(g.event())))
+	return w.say(verdict) + w.DeniedUse(use)
 }

@@ -49,9 +49,9 @@ func TestDayInAnotherZone(t *testing.T) {
 		w.zone = time.FixedZone("", tt.hoursEast*60*60)
 
 		m := momentOf(storedAt(t, eventOn(anna, tt.kind, 0, news), tt.at))
-		if shown, day := w.eventTime(m), w.onDay(m); shown != tt.shown || day != "on "+tt.day {
+		if shown, day := w.eventTime(m), w.eventDay(m); shown != tt.shown || day != tt.day {
 			t.Errorf("%s at %s in UTC%+d is shown as %q and %q, want %q and %q",
-				tt.kind, tt.at, tt.hoursEast, shown, day, tt.shown, "on "+tt.day)
+				tt.kind, tt.at, tt.hoursEast, shown, day, tt.shown, tt.day)
 		}
 	}
 }
@@ -76,7 +76,7 @@ func TestOrderOfMessageAndOptOut(t *testing.T) {
 		{"opt-out with a day in an unknown zone", "2026-03-20T07:00:00Z",
 			"2026-03-21T11:59:59.999Z", false, "Unclear", "20 March 2026 or shortly after"},
 		{"earlier opt-out with a day in UTC", "2026-03-25T07:00:00Z", "2026-03-20T23:59:59.999Z",
-			false, "No", "You had opted out on 20 March 2026 or shortly after."},
+			false, "No", "by e-mail (20 March 2026 or shortly after)."},
 		{"undated opt-out", "2026-03-20T07:00:00Z", "2026-05-01T08:00:00Z", true,
 			"Unclear", "1 May 2026 at the latest"},
 	} {
@@ -85,6 +85,7 @@ func TestOrderOfMessageAndOptOut(t *testing.T) {
 			left := eventOn(anna, consentv1.EventKind_EVENT_KIND_WITHDRAWN, 0, news)
 			left.Undated = tt.isUndated
 			tenant := f.tenant(t, rulingPolicy)
+			tenant.Zone = winterZone
 			tenant.write(t, proven(2, news), storedAt(t, sent, tt.sent), storedAt(t, left, tt.left))
 
 			report, err := tenant.DecisionReport(t.Context(), anna, news, sent.OccurredAt.AsTime())
@@ -92,8 +93,7 @@ func TestOrderOfMessageAndOptOut(t *testing.T) {
 				t.Fatal(err)
 			}
 			var letter strings.Builder
-			winterInBerlin := time.FixedZone("CET", 60*60)
-			err = report.Letter(&letter, Letter{Language: "en", Zone: winterInBerlin})
+			err = report.Letter(&letter, Letter{Language: "en", Zone: winterZone})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -117,5 +117,5 @@ func TestUndatedConsent(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustHave(t, file.String(), "<td>spätestens am 3. März 2026</td>",
-		"wurde spätestens am 3. März 2026 erteilt")
+		"per E-Mail (spätestens am 3. März 2026).")
 }

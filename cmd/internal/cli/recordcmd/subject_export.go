@@ -143,11 +143,11 @@ func exportPerson(ctx context.Context, c *cli.Context, f *exportFlags, ids []str
 	defer server.Close()
 	tenant := timeflag.PeopleOf(c, server)
 	tenant.Consistency = f.Consistency()
+	tenant.Zone = f.zone.Location
 	file, err := tenant.Read(ctx, ids...)
 	if err != nil {
 		return err
 	}
-	file.Zone = f.zone.Location
 	out := bufio.NewWriter(c.Stdout)
 	if f.format == exportJSON {
 		err = file.JSON(out)
@@ -164,8 +164,9 @@ func exportPerson(ctx context.Context, c *cli.Context, f *exportFlags, ids []str
 		c.Messagef("consentd: the export is incomplete: the policy is missing recipients, " +
 			"storage_period or origin. Complete the export manually")
 	}
-	if n := file.UsesAfterDenials(); n > 0 && f.format != exportJSON {
-		c.Messagef("consentd: the export marks %s as not allowed", wording.CountOf(n, "use"))
+	if n := file.MarkedUses(); n > 0 && f.format != exportJSON {
+		c.Messagef("consentd: the export marks %s as not allowed or unclear",
+			wording.CountOf(n, "use"))
 	}
 	if file.MayHaveOtherIDs() {
 		c.Messagef("consentd: the person may have other linked ids, of which only blocking " +

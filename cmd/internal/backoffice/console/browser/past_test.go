@@ -59,12 +59,11 @@ func TestWasThatAllowed(t *testing.T) {
 			t.Errorf("page height with 350 weekly messages = %d px, want at most 3000", height)
 		}
 		b.mustSay(say("350 times", "350-mal"), say(
-			"Not allowed: the person had opted out on 29 September 2025.",
-			"Nicht erlaubt: die Person hatte sich am 29. September 2025 abgemeldet."))
+			"Not allowed: Opted out of Newsletter by e-mail (29 September 2025",
+			"Nicht erlaubt: Hat widerrufen: Newsletter per E-Mail (29. September 2025"))
 		b.click(`.events > li:first-child a`)
 		b.inspect("ruling-denied")
-		b.mustSay(say("No: the consent was withdrawn 14 days before",
-			"Nein: die Einwilligung wurde 14 Tage vorher widerrufen"),
+		b.mustSay(say("No\n", "Nein\n"), say("(29 September 2025", "(29. September 2025"),
 			"forms/8812", "tickets/4471", say("Art. 7(3) GDPR", "Art. 7 Abs. 3 DSGVO"))
 		b.open(path + "?show=answers")
 		b.mustSay("forms/8812", "tickets/4471")

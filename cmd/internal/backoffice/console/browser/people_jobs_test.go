@@ -26,9 +26,9 @@ var peopleJobs = []struct {
 		b.goBy("Show")
 		b.mustSay("Newsletter by e-mail\t\nAllowed")
 		b.goBy("Was that allowed, and why?")
-		b.mustSay("Yes: consent was given 13 days before", "forms/8812")
+		b.mustSay("Yes\n", "Gave consent to Newsletter by e-mail (2 March 2026", "forms/8812")
 		b.openLetter(id, "English", "Letter to the person")
-		b.mustSay("Was this allowed? Yes. You agreed.", "15 March 2026", "forms/8812", noticeText)
+		b.mustSay("Was this allowed? Yes.", "You agreed to", "15 March 2026", "forms/8812", noticeText)
 		b.mustNotSay("shop-checkout")
 	}},
 	{"why.without.consent", func(b *tab, s *shop, id string) {
@@ -62,12 +62,12 @@ var peopleJobs = []struct {
 		b.recordIt()
 		s.mustAllow(id, "")
 		b.goBy("Show them")
-		b.mustSay("Not allowed: a parent or guardian refused", "12 years old on")
+		b.mustSay("Not allowed: A parent or guardian refused", "12 years old on")
 		b.mustNotSay("Date of birth")
 		b.goBy("Was that allowed, and why?")
 		b.inspect("ruling-child")
-		const answer = "No: a parent or guardian refused (12 years old on "
-		b.mustSay(answer)
+		const answer = "A parent or guardian refused."
+		b.mustSay("No\n", answer, "12 years old on")
 		b.openLetter(id, "English", "File for an authority")
 		b.mustSay(answer, "Art. 8 GDPR", "The age was only recorded on")
 	}},
@@ -90,7 +90,7 @@ var peopleJobs = []struct {
 		s.mustAllow(id, "newsletter/post recommendations/web")
 		b.mustSay("2 April 2026", "Messages and other uses that weren't allowed: 3.")
 		b.goBy("Show them")
-		b.mustSay("Not allowed: the person had opted out on 2 April 2026.", "5 April 2026")
+		b.mustSay("Not allowed: Opted out of", "(2 April 2026).", "5 April 2026")
 		b.mustNotSay("15 March 2026")
 	}},
 	{"no.profile", func(b *tab, s *shop, id string) {
@@ -135,7 +135,7 @@ var peopleJobs = []struct {
 	{"prove.it", func(b *tab, s *shop, id string) {
 		b.beAsked(id, "“Prove it, or send me my data”")
 		b.goBy("Newsletter by e-mail")
-		b.mustSay("Yes: consent was given on 2 March 2026", "forms/8812", "Art. 6(1)(a) GDPR")
+		b.mustSay("Yes\n", "(2 March 2026", "forms/8812", "Art. 6(1)(a) GDPR")
 		b.openLetter(id, "Deutsch", "File for an authority")
 		b.mustSay("Fassung 3", "shop-checkout")
 		if link := ask[string](b, `document.querySelector("a").href`); link != noticeText {
