@@ -1,6 +1,7 @@
 package lists
 
 import (
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -118,4 +119,31 @@ func TestTitlesInListsOfConsents(t *testing.T) {
 		got := strings.Fields(outcomes(t, o, "E-Mail\na@x.example\n"+title+"\nb@x.example\n"))
 		equal(t, title, got[0]+" "+got[len(got)-1], "agreed "+want)
 	}
+}
+
+// TestNameThatContradictsAColumnCanBeAnswered reads subscribers from a file whose name indicates
+// opt-outs.
+func TestNameThatContradictsAColumnCanBeAnswered(t *testing.T) {
+	path := writeList(t, "unsubscribes-removed.csv",
+		"Email,Status,Subscribed at\na@x.example,subscribed,2024-01-02\n")
+	for answer, want := range map[Answer]string{SaysNothing: "agreed", WantsNoMail: "no"} {
+		o := exportOptions
+		o.Answers = &Answers{}
+		r := openList(t, o, path)
+		equal(t, "the title", r.Schemas()[0].Title, "")
+
+		o.Answers.Set(r, r.Questions()[0], answer)
+		equal(t, "the row", outcomesOf(t, openList(t, o, path)), want)
+	}
+}
+
+func TestIgnoredTitleRevealsTheNext(t *testing.T) {
+	root := writeFolder(t, "unsubscribed/bounces.csv", datedConsent)
+	o := exportOptions
+	for _, want := range []string{"bounces: bounce", "unsubscribed: opt-out"} {
+		schema := openList(t, o, filepath.Join(root, "unsubscribed")).Schemas()[0]
+		equal(t, "the title", schema.Title+": "+schema.TitleMeaning, want)
+		o.IgnoredTitles = append(o.IgnoredTitles, schema.Title)
+	}
+	equal(t, "the row", outcomesOf(t, openList(t, o, filepath.Join(root, "unsubscribed"))), "agreed")
 }

@@ -91,6 +91,7 @@ func withList(
 		saveAnswers(c, f, list)
 	}
 	warnIgnoredAllRows(c, list)
+	reportTitles(c, list)
 
 	err = use(server.Client, list)
 	c.ReportHashes(list.HashedColumns())
@@ -222,6 +223,27 @@ func warnIgnoredAllRows(c *cli.Context, list *lists.Reader) {
 		}
 		c.Messagef("warning: --all-rows doesn't apply to %s, which has its own consent data%s",
 			cli.OneLine(file.File), advice)
+	}
+}
+
+// reportTitles reports the first few names that give every row of a file a meaning.
+func reportTitles(c *cli.Context, list *lists.Reader) {
+	files := slices.DeleteFunc(list.Schemas(), func(s lists.Schema) bool { return s.Title == "" })
+
+	// The files of a directory share its name.
+	files = slices.CompactFunc(files, func(a, b lists.Schema) bool { return a.Title == b.Title })
+	for _, file := range files[:min(len(files), maxShownFiles)] {
+		article := "an"
+		if file.TitleMeaning == "bounce" {
+			article = "a"
+		}
+		c.Messagef("note: %s: the name or title %q marks every row as %s %s. If that is wrong, "+
+			"change the name, and undo any import of this list",
+			cli.OneLine(file.File), file.Title, article, file.TitleMeaning)
+	}
+	if more := len(files) - maxShownFiles; more > 0 {
+		c.Messagef("note: the rows of %s are also marked by a name",
+			wording.CountOf(more, "more file"))
 	}
 }
 

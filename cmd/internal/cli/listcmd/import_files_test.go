@@ -217,3 +217,28 @@ func TestTodaysOptOutIsNoRetractedMidnight(t *testing.T) {
 		wantDecision(t, addr, anna, mail, "WITHDRAWN")
 	}
 }
+
+func TestMeaningOfNameIsStated(t *testing.T) {
+	t.Parallel()
+	addr := startWithPolicy(t, replayPolicy)
+	const rows = "Email,Subscribed at\nanna@example.org,2026-05-25\n"
+
+	for _, tt := range []struct{ file, flags, want string }{
+		{"unsubscribes-removed.csv", "", `"unsubscribes-removed" marks every row as an opt-out`},
+		{"bounces.csv", "", `"bounces" marks every row as a bounce`},
+		{"no-calls.csv", "", `"no-calls" marks every row as an opt-out from another channel`},
+		{"unsubscribed.csv", "--all-rows withdrawn", ""},
+		{"subscribers.csv", "", ""},
+	} {
+		for _, command := range []string{"import --dry-run", "audit", "audit --format auto"} {
+			args := append(strings.Fields(command+" "+newsletterFlags+tt.flags),
+				clitest.WriteFile(t, tt.file, rows))
+			got := clitest.Ask(t, addr, args...).Stderr
+
+			hasAdvice := strings.Contains(got, "change the name")
+			if !strings.Contains(got, tt.want) || hasAdvice != (tt.want != "") {
+				t.Errorf("%s of %s printed %q, want %q", command, tt.file, got, tt.want)
+			}
+		}
+	}
+}
