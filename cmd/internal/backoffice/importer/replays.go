@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
@@ -13,10 +14,11 @@ import (
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // Replays collects the undated opt-outs that an import didn't apply, to find those that leave a
-// person allowed. The zero value is ready to use.
+// person allowed, or with a newer consent. The zero value is ready to use.
 //
 // Anna is in a list of unsubscribes without dates, subscribes again, and is in the next list too.
 // The server treats her second row as a replay. Only the list's owner knows whether it is one.
@@ -40,7 +42,8 @@ type replay struct {
 
 // IgnoredOptOuts describes the rows with an undated opt-out that had no effect.
 type IgnoredOptOuts struct {
-	// Allowed counts the rows that leave a person allowed, and Unchecked the rows that may.
+	// Allowed counts the rows that leave a person allowed, or with a consent that may allow later.
+	// Unchecked counts the rows that may.
 	Allowed   int `json:"allowed"`
 	Unchecked int `json:"unchecked"`
 	// File and Line locate the first row in Allowed or, if there is none, in Unchecked.
@@ -132,6 +135,9 @@ func (r *Replays) Check(
 		if err == nil {
 			err = markAllowed(ctx, server, tenant, batch)
 		}
+		if err == nil {
+			err = markConsents(ctx, server, tenant, batch)
+		}
 
 		for _, one := range batch {
 			if one.leavesAllowed {
@@ -186,6 +192,87 @@ func markAllowed(ctx context.Context, server *client.Client, tenant string, batc
 		}
 	}
 	return nil
+}
+
+// markConsents marks the replays whose person has consented since the recorded opt-out. A
+// comparison misses a consent that doesn't allow yet: Anna has signed up again, and will be allowed
+// as soon as she confirms.
+func markConsents(
+	ctx context.Context, server *client.Client, tenant string, batch []*replay,
+) error {
+	// A replay that has kept its time may rightly precede a consent: see template.
+	batch = slices.DeleteFunc(slices.Clone(batch), func(one *replay) bool {
+		return one.leavesAllowed || one.optOut.GetOccurredAt() != nil
+	})
+	consentedAt, err := latestConsents(ctx, server, tenant, batch)
+	if err != nil || len(consentedAt) == 0 {
+		return err
+	}
+
+	// An objection keeps the earlier consents on record. A copy with the time of a consent changes
+	// the record only if that consent is newer than the recorded opt-out.
+	batch = slices.DeleteFunc(batch, func(one *replay) bool { return consentedAt[one].IsZero() })
+	var copies []*consentv1.Event
+	for _, one := range batch {
+		copies = append(copies, one.datedAt(consentedAt[one]))
+	}
+
+	reply, err := dryRun(ctx, server, tenant, copies)
+	for i, effect := range reply.GetEffects() {
+		batch[i].leavesAllowed = effect == consentv1.Effect_EFFECT_APPLIED
+	}
+	return err
+}
+
+// longAgo precedes every consent that can override an opt-out. The server ignores times before
+// 1980: see event.Event.WithPlausibleTime.
+var longAgo = time.Date(1980, time.January, 1, 12, 0, 0, 0, time.UTC)
+
+// latestConsents returns the time of the latest recorded consent that each replay covers, if any.
+// The server reports the consents that are newer than a backdated opt-out.
+func latestConsents(
+	ctx context.Context, server *client.Client, tenant string, batch []*replay,
+) (map[*replay]time.Time, error) {
+	backdated := make([]*consentv1.Event, len(batch))
+	for i, one := range batch {
+		backdated[i] = one.datedAt(longAgo)
+	}
+
+	latest := map[*replay]time.Time{}
+	for len(batch) > 0 {
+		reply, err := dryRun(ctx, server, tenant, backdated)
+		if err != nil || len(reply.GetLaterConsents()) == 0 {
+			return latest, err
+		}
+
+		last := uint32(0)
+		for _, later := range reply.GetLaterConsents() {
+			last = later.GetEvent()
+			if at := later.GetGivenAt().AsTime(); at.After(latest[batch[last]]) {
+				latest[batch[last]] = at
+			}
+		}
+
+		// The server truncates its list, possibly amid the consents of one event.
+		next := max(1, last)
+		batch, backdated = batch[next:], backdated[next:]
+	}
+	return latest, nil
+}
+
+// datedAt returns the replay as a new opt-out with the given time.
+func (r *replay) datedAt(at time.Time) *consentv1.Event {
+	event := proto.CloneOf(r.optOut)
+	event.Subject, event.OccurredAt = r.subject, timestamppb.New(at)
+	return event
+}
+
+// dryRun previews a write. It bypasses Client.Write, which logs a warning for each later consent.
+func dryRun(
+	ctx context.Context, server *client.Client, tenant string, events []*consentv1.Event,
+) (*consentv1.WriteEventsResponse, error) {
+	return people.Ask(ctx, server, consentv1.NewRecordServiceClient(server.Conn()).WriteEvents,
+		&consentv1.WriteEventsRequest{Tenant: tenant, Events: events, ValidateOnly: true})
 }
 
 // attributeLosses marks the replays for which a comparison shows a lost permission. The server

@@ -153,6 +153,52 @@ func TestSecondMappedOptOutIsReported(t *testing.T) {
 	}
 }
 
+// TestSecondOptOutIsReportedWhileDenied repeats an opt-out for a person whose new consent doesn't
+// allow yet, but will without another word from them.
+func TestSecondOptOutIsReportedWhileDenied(t *testing.T) {
+	t.Parallel()
+	policy := strings.Replace(replayPolicy, "{email: }", "{email: {double_opt_in: true}}", 1)
+	addr := startWithPolicy(t, policy)
+
+	for _, kind := range []string{"withdrawn", "objected", "suppressed"} {
+		for _, cause := range []string{"unconfirmed", "unproven", "bounced"} {
+			id := kind + "." + cause + "@example.org"
+			list, flags := "email\n"+id+"\n", newsletterFlags+"--all-rows "+kind
+			grantAndConfirm(t, addr, id)
+			wantIgnored(t, addr, list, flags, 0, 0)
+			wantIgnored(t, addr, list, flags, 0, 0)
+
+			if cause == "unproven" {
+				clitest.Ask(t, addr, "record", "grant", id, "newsletter/email", "--proof", "f/2")
+			} else {
+				resubscribe(t, addr, "newsletter/email", id)
+			}
+			if cause == "bounced" {
+				clitest.Must(t, addr, "record", "undeliverable", id, "channels=email")
+			}
+			wantIgnored(t, addr, list, flags, 1, 2)
+		}
+	}
+}
+
+// TestManyPendingConsentsAreReported has more consents than one response of the server lists.
+func TestManyPendingConsentsAreReported(t *testing.T) {
+	t.Parallel()
+	policy := strings.Replace(replayPolicy, "{email: }", "{email: {double_opt_in: true}}", 1)
+	addr := startWithPolicy(t, policy)
+
+	const people = 250
+	list := "email\n"
+	for i := range people {
+		list += fmt.Sprintf("p%d@example.org\n", i)
+	}
+	wantIgnored(t, addr, list, leftFlags, 0, 0)
+
+	wantIgnored(t, addr, list, newsletterFlags+"--all-rows granted --new-consents --proof f/2 "+
+		"--at "+time.Now().UTC().Format(time.RFC3339Nano), 0, 0)
+	wantIgnored(t, addr, list, leftFlags, people, 2)
+}
+
 func TestRetractedOptOutIsReported(t *testing.T) {
 	t.Parallel()
 	addr := startWithPolicy(t, replayPolicy)
@@ -183,8 +229,11 @@ func TestOnlyRowsThatLeaveAPersonAllowedAreReported(t *testing.T) {
 	resubscribe(t, addr, "reco/web", "ben")
 	wantIgnored(t, addr, list, "", 1, 2)
 
-	// A later row denies the person.
-	wantIgnored(t, addr, list+`{"subject": "ben", "kind": "OBJECTED"}`, "", 0, 0)
+	// A later objection denies the person, but the consent would apply again if it were lifted.
+	wantIgnored(t, addr, list+`{"subject": "ben", "kind": "OBJECTED"}`, "", 1, 2)
+
+	// A later row ends the consent.
+	wantIgnored(t, addr, list+`{"subject": "ben", "kind": "WITHDRAWN"}`, "", 0, 0)
 
 	// The consent is recorded under a linked id.
 	list = ""

@@ -333,8 +333,9 @@ func (i *importRun) warnIgnoredOptOuts(ctx context.Context, server *client.Clien
 
 	first := fmt.Sprintf(" (first at %s:%d)", cli.OneLine(found.File), found.Line)
 	if found.Allowed > 0 {
-		i.cli.Messagef("warning: the person is still allowed in %s with an undated opt-out%s, "+
-			"because it repeats an earlier import", wording.CountOf(found.Allowed, "row"), first)
+		i.cli.Messagef("warning: the person has consented again or is still allowed in %s with "+
+			"an undated opt-out%s, because it repeats an earlier import",
+			wording.CountOf(found.Allowed, "row"), first)
 		first = ""
 	}
 	if found.Unchecked > 0 {
