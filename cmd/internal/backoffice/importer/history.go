@@ -26,7 +26,13 @@ func Since(
 	})
 }
 
-// Neighbors returns the imports that began closest to the given one and still have events, closest
+// IsUndone reports whether an import has been undone completely. The number of ids alone doesn't
+// tell: an import that repeats an earlier one has none, but keeps its rows if that one is undone.
+func IsUndone(listed *consentv1.ListedImport) bool {
+	return listed.GetUndoneAt() != nil && listed.GetSubjects() == 0
+}
+
+// Neighbors returns the imports that began closest to the given one and still apply, closest
 // first. It requires the role read or record.
 //
 // An import is interrupted, repeated, and the repetition is undone. The rows of the first attempt
@@ -35,7 +41,7 @@ func Neighbors(
 	ctx context.Context, server *client.Client, tenant string, number uint64,
 ) ([]*consentv1.ListedImport, error) {
 	isOther := func(listed *consentv1.ListedImport) bool {
-		return listed.GetNumber() != number && listed.GetSubjects() > 0
+		return listed.GetNumber() != number && !IsUndone(listed)
 	}
 	earlier := 0
 	all, err := listUntil(ctx, server, tenant, func(listed *consentv1.ListedImport) bool {

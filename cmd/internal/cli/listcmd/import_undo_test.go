@@ -302,3 +302,26 @@ func TestUndoNamesOtherAttempt(t *testing.T) {
 		t.Errorf("import --undo of the last attempt = %q, want no note", got)
 	}
 }
+
+// TestUndoNamesRepeatedImports checks the imports that recorded nothing new. They keep the rows of
+// the undone import in effect.
+func TestUndoNamesRepeatedImports(t *testing.T) {
+	t.Parallel()
+	addr := startWithPolicy(t, replayPolicy)
+	list := clitest.WriteFile(t, "list.csv", "email,status\nanna@example.org,unsubscribed\n")
+
+	var numbers []string
+	for range 3 {
+		text := clitest.Must(t, addr, "import", list, "--permission", "newsletter/email", "-o", "json")
+		numbers = append(numbers, fmt.Sprint(clitest.Decode[ImportOutput](t, text).Number))
+	}
+
+	for i, number := range numbers {
+		text := clitest.Must(t, addr, "import", "--undo", number)
+		for j, other := range numbers {
+			if got, want := strings.Contains(text, "--undo "+other), j > i; got != want {
+				t.Errorf("undo of import %d names import %d = %t, want %t:\n%s", i, j, got, want, text)
+			}
+		}
+	}
+}
