@@ -186,6 +186,22 @@ func TestPreviewUsesTitles(t *testing.T) {
 	b.get("/policy/compare", http.StatusOK).mustHave(t, want...)
 }
 
+func TestPreviewCountsPeopleWithOptOut(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	consentTo(t, c, anna, "ben@example.org")
+	write(t, c, &consentv1.Event{
+		Subject: anna, Kind: consentv1.EventKind_EVENT_KIND_WITHDRAWN,
+		Scope: &consentv1.Scope{Permissions: []string{"newsletter/email"}},
+	})
+	b := open(t, c)
+
+	added := testPolicy + "  statistics: {bases: [legitimate_interest], direct_marketing: false, " +
+		"assessment: lia/1, notice_at_collection: true}\n"
+	b.post("/policy/try", http.StatusOK, url.Values{"document": {added}}).
+		mustHave(t, "become allowed</dt><dd>2<", "with an opt-out on record: 1<")
+}
+
 func TestPreviewShowsRefusal(t *testing.T) {
 	t.Parallel()
 	c := newClient(t)
