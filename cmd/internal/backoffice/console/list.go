@@ -41,6 +41,8 @@ type listData struct {
 	File       string // the file that caused Problem, if there are several
 	Detail     string // the error, in English
 	Unanswered bool   // Problem is a server failure, not an error in the list
+	// IsUnchecked is set if the answers were rejected, or their check was stopped.
+	IsUnchecked bool
 }
 
 // describeCheck returns the template data common to all pages about a finished check.
@@ -62,7 +64,11 @@ func (r *request) describeCheck(c *listCheck) listData {
 
 	if c.result != nil {
 		for _, list := range c.result.lists {
-			data.Read = append(data.Read, readList{listTitle(list.File, r.language), &list.Schema})
+			data.Read = append(data.Read, readList{
+				Name:       listTitle(list.File, r.language),
+				TitleField: titleField(list.List, list.Title),
+				Schema:     &list.Schema,
+			})
 		}
 		data.OptOuts = len(c.result.refusals)
 		data.Bounces = len(c.result.bounces)
@@ -103,7 +109,8 @@ type rejectedRow struct {
 
 // readList describes how a file or sheet was read.
 type readList struct {
-	Name string
+	Name       string
+	TitleField string // the form field that asks whether Schema.Title applies
 	*lists.Schema
 }
 
@@ -112,7 +119,7 @@ func showList(r *request, c listCheck, shared *listCheck) error {
 	if c.stop != nil {
 		return r.redirect(c.path + "/running")
 	}
-	// An undo has no result, nor has an import whose session ended or whose last check was stopped.
+	// An undo has no result, nor has an import whose session ended.
 	if c.result == nil && c.err == nil {
 		return r.redirect(c.pathOfOutcome(len(c.recorded) - 1))
 	}
@@ -156,7 +163,7 @@ func showList(r *request, c listCheck, shared *listCheck) error {
 	return r.render(http.StatusOK, "list", data)
 }
 
-// showUnreadList shows why a check failed.
+// showUnreadList shows why a check has no result.
 func (r *request) showUnreadList(c *listCheck) error {
 	if errors.Is(c.err, client.ErrPermissionDenied) {
 		return c.err
@@ -164,6 +171,7 @@ func (r *request) showUnreadList(c *listCheck) error {
 
 	data := r.describeCheck(c)
 	data.Detail = c.err.Error()
+	data.IsUnchecked = errors.Is(c.err, errUnchecked)
 	data.Unanswered = errors.As(c.err, new(*client.Error))
 
 	// If the error has no localized message, the page shows only the English detail.
@@ -267,8 +275,10 @@ func stopList(r *request, c listCheck, _ *listCheck) error {
 	if c.stop != nil {
 		c.stop()
 	}
-	if c.task != "" { // the outcome page shows the partial result
-		return r.redirect(c.path + "/running")
+
+	// A list that is stopped during its first check has nothing to show.
+	if c.task == "" && c.result == nil && c.revision == 0 {
+		return r.redirect("/lists")
 	}
-	return r.redirect("/lists")
+	return r.redirect(c.path + "/running")
 }

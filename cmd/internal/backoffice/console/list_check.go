@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"compress/gzip"
 	"context"
 	"encoding/gob"
@@ -15,8 +16,10 @@ import (
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/importer"
 	"github.com/consentd/consentd/cmd/internal/backoffice/listaudit"
+	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/lib/dates"
+	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/table/idcell"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -47,9 +50,11 @@ type listResult struct {
 	presumed listaudit.Presumed
 	rows     *listRows // nil for a list that can't be written back
 
+	permission *policy.Permission // nil if the policy couldn't be read
+
 	overridesRecords bool // the list denies somebody whom the records allow
 	hasConsents      bool
-	LacksProof       bool // a consent in the list is denied for one of the reasons in proofs
+	LacksProof       bool // a consent in the list lacks evidence that the policy requires
 
 	listPeople                      // the people that an import would record
 	others     map[string]peopleSet // people who opt out of another channel, keyed by channel
@@ -250,8 +255,16 @@ func isConsent(e *consentv1.Event) bool {
 // check runs a list check that the caller has already reserved.
 func (c *Console) check(ctx context.Context, l *listCheck) {
 	result, err := c.decide(ctx, l)
-	if ctx.Err() != nil {
-		result, err = nil, nil
+
+	switch isStopped := ctx.Err() != nil; {
+	case isStopped && l.revision == 0:
+		result, err = nil, nil // there are no answers to keep
+	case isStopped:
+		result, err = nil, errUnchecked
+	case err != nil:
+		c.checks.update(func() { l.asked = formSource{err: err} })
+	default:
+		c.checks.update(func() { l.asked = formSource{result.lists, result.overridesRecords, nil} })
 	}
 	c.checks.release(l, result, err)
 }
@@ -267,7 +280,7 @@ func (c *Console) decide(ctx context.Context, check *listCheck) (*listResult, er
 	}
 	c.checks.update(func() {
 		check.rows, check.done = 0, 0
-		check.list, check.choices, check.preview = nil, nil, nil
+		check.preview = nil
 	})
 
 	list, err := c.openList(ctx, check)
@@ -279,6 +292,7 @@ func (c *Console) decide(ctx context.Context, check *listCheck) (*listResult, er
 
 	choices = append(choices, check.openChoices(list)...)
 	result := newListResult(list)
+	result.permission = check.options.Policy.Permission(check.options.Permission)
 	c.checks.update(func() {
 		check.list = list
 		check.choices = choices
@@ -505,23 +519,52 @@ func (r *listResult) addMissing(row *listaudit.Row) {
 		missing[option] = true
 	}
 
-	// Ask for evidence only if the row has a consent that was denied for lack of it.
-	_, lacksProof := proofs[row.Answer.GetAnswer().GetReason()]
-	if !lacksProof || row.Rejected != nil || !slices.ContainsFunc(row.Events, isConsent) {
-		return
-	}
-
-	r.LacksProof = true
-	for _, failed := range row.Answer.GetFailed() {
-		if option, isProof := proofs[failed.GetReason()]; isProof {
+	if row.Rejected == nil {
+		for _, option := range missingEvidence(&row.Row, r.permission) {
 			missing[option] = true
+			r.LacksProof = true
 		}
 	}
 }
 
-// proofs maps a denial reason to the option that supplies the missing evidence.
-var proofs = map[consentv1.Reason]lists.Option{
-	consentv1.Reason_REASON_NOTICE_OUTDATED: lists.OptionNoticeVersion,
-	consentv1.Reason_REASON_UNPROVEN:        lists.OptionMethod,
-	consentv1.Reason_REASON_UNCONFIRMED:     lists.OptionConfirmed,
+// missingEvidence returns the options that would give a row's consent the evidence that the policy
+// requires. If p is nil, all evidence is required.
+//
+// The person's answer doesn't tell, because it also rests on the records. Anna is allowed by an
+// earlier import, and that import is undone once this one has corrected it.
+func missingEvidence(row *lists.Row, p *policy.Permission) (missing []lists.Option) {
+	var granted *consentv1.Event
+	isConfirmed := false
+	for _, e := range row.Events {
+		switch {
+		case !row.IsCounted(e):
+		case isConsent(e):
+			granted = e
+		case e.GetKind() == consentv1.EventKind_EVENT_KIND_CONFIRMED:
+			isConfirmed = true
+		case importer.IsRefusal(e):
+			granted = nil // the row keeps its consent only as history
+		}
+	}
+
+	// No evidence makes a consent from a pre-ticked box valid.
+	if granted == nil || people.EventOf(granted).IsDenial() {
+		return nil
+	}
+
+	p = cmp.Or(p, &policy.Permission{ProofRequired: true, DoubleOptIn: true, NoticeMin: 1})
+	evidence := granted.GetEvidence()
+	hasReference := evidence.GetReference() != "" || len(evidence.GetNoticeHash()) > 0
+	isProven := evidence.GetMethod() != 0 && evidence.GetSource() != "" && hasReference
+
+	if p.ProofRequired && !isProven {
+		missing = append(missing, lists.OptionMethod)
+	}
+	if p.DoubleOptIn && !isConfirmed {
+		missing = append(missing, lists.OptionConfirmed)
+	}
+	if evidence.GetNoticeVersion() < p.NoticeMin {
+		missing = append(missing, lists.OptionNoticeVersion)
+	}
+	return missing
 }

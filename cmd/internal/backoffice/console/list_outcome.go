@@ -8,9 +8,11 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/importer"
+	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -37,10 +39,10 @@ func (l *recordedList) state(listed *consentv1.ListedImport) listState {
 	missedOptOuts := l.summary.StillRetracted + l.summary.LostOptOuts + l.missedPhones
 
 	switch {
-	case listed.GetUndoneAt() != nil && listed.GetSubjects() > 0:
-		return listPartlyUndone
-	case listed.GetUndoneAt() != nil, isUndo && l.err == nil && listed == nil:
+	case importer.IsUndone(listed), isUndo && l.err == nil && listed == nil:
 		return listUndone
+	case listed.GetUndoneAt() != nil:
+		return listPartlyUndone
 	case isUndo:
 		return listUndoInDoubt
 	case l.err != nil && hasSentNothing:
@@ -60,8 +62,9 @@ type importData struct {
 	Path, Part, At   string // Path is the URL path of the result page
 	Number           uint64
 	State            listState
-	OptOuts, Bounces int // numbers of people
-	Rejected         int // number of rows
+	OptOuts, Bounces int  // numbers of people
+	Rows, Rejected   int  // numbers of rows
+	IsRepeat         bool // the server has no event that this import was the first to record
 
 	isCurrent bool // the answers about the list haven't changed since the import
 }
@@ -77,15 +80,18 @@ func (r *request) recordedLists(c *listCheck) (all []importData) {
 	onServer := r.importsOnServer(c.recorded)
 	words := r.words(0)
 	for i, one := range c.recorded {
+		listed := onServer[one.number]
 		all = append(all, importData{
 			Path:      c.pathOfOutcome(i),
 			Part:      one.part,
 			At:        words.Time(one.at),
 			Number:    one.number,
-			State:     one.state(onServer[one.number]),
+			State:     one.state(listed),
 			OptOuts:   len(one.refusals),
 			Bounces:   len(one.bounces),
+			Rows:      one.rows,
 			Rejected:  one.summary.Rejected,
+			IsRepeat:  listed != nil && listed.GetSubjects() == 0 && one.summary.Written == 0,
 			isCurrent: one.revision == c.revision,
 		})
 	}
@@ -147,7 +153,9 @@ type outcomeData struct {
 	MissedPhones  int      // see recordedList.missedPhones
 	LostOptOuts   int      // see importer.Counts.LostOptOuts
 
-	Undone    uint64 // number of ids reverted; 0 if it isn't known
+	IsCounted bool   // this is an undo, and Undone and Changes are complete
+	Undone    uint64 // number of ids reverted
+	Changes   []answerChange
 	Later     []importer.LaterRow
 	MoreLater bool
 	Neighbors []listedImport // see importer.Neighbors
@@ -185,13 +193,24 @@ func showRecordedList(r *request, c listCheck, _ *listCheck) error {
 	}
 
 	// A response that was lost has taken its count with it.
-	if recorded.err == nil && !recorded.undone.Undercounted {
+	hasAllResponses := recorded.err == nil && !recorded.undone.Undercounted
+	data.IsCounted = recorded.part == undoList && hasAllResponses
+	if data.IsCounted {
 		data.Undone = recorded.undone.Subjects
+		data.Changes = undoneChanges(r.words(0), recorded.undone.Flips)
 	}
 	if data.State == listUndone || data.State == listPartlyUndone {
 		data.Neighbors = r.neighborsOf(recorded.number)
 	}
 	return r.render(http.StatusOK, "list-recorded", data)
+}
+
+// undoneChanges sums the decisions that an undo has changed, which it reports batch by batch.
+func undoneChanges(words *people.Renderer, flips []*consentv1.Flip) []answerChange {
+	byPermission := func(a, b *consentv1.Flip) int {
+		return strings.Compare(a.GetPermission(), b.GetPermission())
+	}
+	return changesOf(words, slices.SortedFunc(slices.Values(flips), byPermission))
 }
 
 // describeCause returns why an import or undo ended early, or "" if it didn't or was stopped.

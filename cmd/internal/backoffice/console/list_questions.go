@@ -6,18 +6,13 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
-	"maps"
-	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
-	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
 // listForm is the form that prompts for missing information about a list's rows.
@@ -25,6 +20,9 @@ type listForm struct {
 	Path  string
 	Held  bool // the list is still in memory
 	Lists []listQuestions
+
+	IsRejected bool // an answer is invalid
+	IsExtended bool // see upload.isExtended; set only if IsRejected is
 }
 
 // listQuestions holds the questions about one file or sheet. Its answers apply to other lists only
@@ -38,12 +36,15 @@ type listQuestions struct {
 	Columns     []string
 	Choices     []listChoice
 	Texts       []columnTexts
+	Titles      []titleChoice
+	Rejected    rejectedFields
 	IsEmail     bool
 	IsLike      bool   // the list can reuse the first list's answers
 	IsBought    bool   // all lists in the upload come from a third party
 	WrongColumn string // the chosen id column, if it contains no ids
 	WrongLine   int    // the first line that isn't in the list's encoding, or 0
 	AreOld      bool   // see upload.oldOptOuts
+	AreNew      bool   // see upload.newIDs
 	IsOpen      bool   // at least one answer is missing
 }
 
@@ -53,6 +54,12 @@ const (
 	asksNewIDs     = "NewIDs"
 	asksOldOptOuts = "OldOptOuts"
 )
+
+// titleChoice asks whether a name or title applies to a list's rows: see lists.Schema.Title.
+type titleChoice struct {
+	Text, Field string
+	IsIgnored   bool
+}
 
 // listChoice asks for the meaning of a cell value or a column.
 type listChoice struct {
@@ -188,19 +195,22 @@ func (u *upload) optionsOf(list string) lists.Options {
 // answers.
 func (c *listCheck) form(language int) listForm {
 	form := listForm{Path: c.path, Held: c.files != nil}
-	if c.err != nil {
+	form.IsRejected = len(c.rejected) > 0
+	form.IsExtended = form.IsRejected && c.isExtended
+	if c.asked.err != nil {
 		form.Lists = c.questionsAfterError(language)
 		return form
 	}
 
-	for _, checked := range c.result.lists {
+	for _, checked := range c.asked.lists {
 		questions := c.questionsAfterResult(checked, language)
-		if len(questions.Asks) > 0 || len(questions.Choices) > 0 || len(questions.Texts) > 0 {
+		hasChoices := len(questions.Choices) > 0 || len(questions.Texts) > 0
+		if hasChoices || len(questions.Asks) > 0 || len(questions.Titles) > 0 {
 			form.Lists = append(form.Lists, questions)
 		}
 	}
 
-	if c.result.overridesRecords || c.oldOptOuts {
+	if c.asked.overridesRecords || c.oldOptOuts {
 		form.Lists = append(form.Lists,
 			listQuestions{Asks: map[string]bool{asksOldOptOuts: true}, AreOld: c.oldOptOuts})
 	}
@@ -215,6 +225,7 @@ func (c *listCheck) newQuestions(list string, language int) listQuestions {
 		Options:  c.optionsOf(list),
 		Asks:     map[string]bool{},
 		Columns:  c.columns[list],
+		Rejected: c.rejected[list],
 		IsEmail:  channel == "email",
 		IsLike:   c.isLikeFirst(list),
 		IsBought: c.options.IsBought(),
@@ -222,7 +233,7 @@ func (c *listCheck) newQuestions(list string, language int) listQuestions {
 
 	// A failed check may have stopped before it opened the other files, so c.lists may be
 	// incomplete.
-	mayHaveOthers := c.err != nil && len(c.files) > 1
+	mayHaveOthers := c.asked.err != nil && len(c.files) > 1
 	if len(c.lists) > 1 || mayHaveOthers {
 		q.Name = listTitle(list, language)
 	}
@@ -237,7 +248,7 @@ func (c *listCheck) newQuestions(list string, language int) listQuestions {
 // questionsAfterError returns the questions about the list that made the check fail, or nil if no
 // answer can fix the error.
 func (c *listCheck) questionsAfterError(language int) []listQuestions {
-	wrong, isWrongColumn := errors.AsType[*wrongColumnError](c.err)
+	wrong, isWrongColumn := errors.AsType[*wrongColumnError](c.asked.err)
 	if isWrongColumn && len(c.columns[wrong.list]) > 0 {
 		q := c.newQuestions(wrong.list, language)
 		q.WrongColumn = wrong.column
@@ -246,12 +257,13 @@ func (c *listCheck) questionsAfterError(language int) []listQuestions {
 		return []listQuestions{q}
 	}
 
-	if errors.Is(c.err, errUnknownIDs) {
-		return []listQuestions{{Asks: map[string]bool{asksNewIDs: true}, IsOpen: true}}
+	if errors.Is(c.asked.err, errUnknownIDs) {
+		asks := map[string]bool{asksNewIDs: true}
+		return []listQuestions{{Asks: asks, AreNew: c.newIDs, IsOpen: true}}
 	}
 
-	unreadable, hasList := errors.AsType[*lists.FileError](c.err)
-	undecoded, isUndecoded := errors.AsType[*textfile.EncodingError](c.err)
+	unreadable, hasList := errors.AsType[*lists.FileError](c.asked.err)
+	undecoded, isUndecoded := errors.AsType[*textfile.EncodingError](c.asked.err)
 	if hasList && isUndecoded && !undecoded.HasBOM {
 		q := c.newQuestions(unreadable.List, language)
 		q.WrongLine = undecoded.Line
@@ -260,7 +272,7 @@ func (c *listCheck) questionsAfterError(language int) []listQuestions {
 		return []listQuestions{q}
 	}
 
-	why, hasReason := errors.AsType[*lists.RowError](c.err)
+	why, hasReason := errors.AsType[*lists.RowError](c.asked.err)
 	if !hasReason || !hasList || why.Missing() == "" {
 		return nil
 	}
@@ -281,7 +293,7 @@ func (c *listCheck) questionsAfterResult(checked *checkedList, language int) lis
 	own := c.optionsOf(checked.List)
 	for option, isGiven := range map[lists.Option]bool{
 		lists.OptionColumn:        own.Column != "",
-		lists.OptionAllRows:       checked.IsPlain,
+		lists.OptionAllRows:       checked.IsPlain || own.AllRows != 0,
 		lists.OptionCountry:       own.Country != c.options.Country,
 		lists.OptionAt:            !own.At.IsZero(),
 		lists.OptionDateOrder:     own.DateOrder != 0,
@@ -305,6 +317,7 @@ func (c *listCheck) questionsAfterResult(checked *checkedList, language int) lis
 		q.Asks["Confirmed"] = q.Asks["Confirmed"] || q.IsEmail
 	}
 
+	q.Titles = c.titlesOf(checked.List)
 	for _, choice := range c.choices {
 		if choice.File == checked.List {
 			q.add(choice, c.given)
@@ -316,15 +329,29 @@ func (c *listCheck) questionsAfterResult(checked *checkedList, language int) lis
 	return q
 }
 
-// isLikeFirst reports whether a list other than the first has the same columns as the first.
-func (c *listCheck) isLikeFirst(list string) bool {
-	if c.result == nil {
-		return false
+// titlesOf returns the names and titles that the user has dismissed for a list, followed by the one
+// that applies to its rows.
+func (c *listCheck) titlesOf(list string) (titles []titleChoice) {
+	ignored := c.optionsOf(list).IgnoredTitles
+	for _, text := range ignored {
+		titles = append(titles, titleChoice{text, titleField(list, text), true})
 	}
 
-	return slices.ContainsFunc(c.result.lists, func(other *checkedList) bool {
-		first := c.result.lists[0]
-		if other.List != list || other == first {
+	for _, checked := range c.asked.lists {
+		text := checked.Title
+		if checked.List == list && text != "" && !slices.Contains(ignored, text) {
+			titles = append(titles, titleChoice{text, titleField(list, text), false})
+		}
+	}
+	return titles
+}
+
+// isLikeFirst reports whether a list other than the first has the same columns as the first, and
+// takes no meaning from its name.
+func (c *listCheck) isLikeFirst(list string) bool {
+	return slices.ContainsFunc(c.asked.lists, func(other *checkedList) bool {
+		first := c.asked.lists[0]
+		if other.List != list || other == first || other.Title != "" {
 			return false
 		}
 		return other.IsPlain == first.IsPlain &&
@@ -332,227 +359,18 @@ func (c *listCheck) isLikeFirst(list string) bool {
 	})
 }
 
-// asksTheSame reports whether two choices are equivalent, so that the user's answer applies to
-// both. Numbers in their titles may differ, as in "Fair 2024" and "Fair 2025".
-func asksTheSame(answered, other *lists.Choice) bool {
-	isSameKind := answered.Column == other.Column && answered.ReadAs == other.ReadAs &&
-		answered.HasRemarks == other.HasRemarks
-	if !isSameKind {
-		return false
-	}
-
-	isNew := func(q lists.Question) bool {
-		return !slices.ContainsFunc(answered.Questions, func(known lists.Question) bool {
-			return sharedText(known) == sharedText(q)
-		})
-	}
-	return !slices.ContainsFunc(other.Questions, isNew)
-}
-
-// sharedText returns the part of a question's value that asksTheSame compares.
-func sharedText(q lists.Question) string {
-	if q.Column == lists.TitleColumn {
-		return strings.Trim(q.Value, "0123456789 ")
-	}
-	return q.Value
-}
-
-// choiceKey is equal for two choices if asksTheSame may accept them.
-type choiceKey struct{ file, column, text string }
-
-// keyIn returns the key that c would have in the given file.
-func keyIn(file string, c *lists.Choice) choiceKey {
-	if c.HasRemarks {
-		return choiceKey{file, c.Column, sharedText(c.Questions[0])}
-	}
-	return choiceKey{file: file, column: c.Column}
-}
-
-var errAnswersCut = &mistakeError{
-	"The answers didn't arrive completely: send them again",
-	"Die Antworten kamen nicht vollständig an: bitte noch einmal senden",
-}
-
-// readAnswers sets r.PostForm. It avoids ParseForm, which accepts only 10,000 fields.
-func (r *request) readAnswers() error {
-	body, err := io.ReadAll(r.Body)
-	if err != nil {
-		return errAnswersCut
-	}
-
-	r.PostForm = url.Values{}
-	for pair := range strings.SplitSeq(string(body), "&") {
-		field, err := url.ParseQuery(pair)
-		if err != nil {
-			return errAnswersCut
-		}
-		maps.Copy(r.PostForm, field)
-	}
-	return nil
-}
-
-// answerList rechecks a list using the submitted form.
-func answerList(r *request, _ listCheck, c *listCheck) error {
-	if err := r.readAnswers(); err != nil {
-		return err
-	}
-	ctx, err := r.console.checks.reserve(r.session.ended, c)
-	if err != nil {
-		return err
-	}
-
-	changed, err := r.answeredUpload(c)
-	if err != nil {
-		r.console.checks.release(c, nil, nil)
-		return err
-	}
-
-	r.console.checks.update(func() {
-		c.upload = changed
-		c.next = c.path
-
-		// The old result doesn't match the new answers, even if their check is stopped.
-		c.result, c.err = nil, nil
-	})
-	go r.console.check(ctx, c)
-	return r.redirect(c.path + "/running")
-}
-
-// answeredUpload returns c's upload with the submitted options and answers applied. The caller must
-// have marked c as running, with listChecks.reserve.
-func (r *request) answeredUpload(c *listCheck) (upload, error) {
-	changed := c.upload
-	changed.revision++
-	changed.hasAnswers = c.hasAnswers || c.result != nil
-	changed.newIDs = c.newIDs || r.PostForm.Has("new_ids")
-	if answer := r.PostForm.Get("old_opt_outs"); answer != "" {
-		changed.oldOptOuts = answer == "yes"
-	}
-
-	changed.options.Lists = map[string]lists.Options{}
-	for _, name := range c.lists {
-		own := c.optionsOf(name)
-		fields := c.fieldsOf(r.answeringList(c, name))
-		if err := r.setListOptions(&own, r.PostForm, fields); err != nil {
-			return upload{}, err
-		}
-
-		// The user has accepted, changed or cleared the suggested notice version.
-		if r.PostForm.Has("notice_version" + fields) {
-			changed.notice = 0
-		}
-
-		// A method set for the whole upload (a purchased list) overrides the per-list answer.
-		own.Method = cmp.Or(c.options.Method, own.Method)
-		changed.options.Lists[name] = own
-	}
-
-	if c.files == nil {
-		return upload{}, errListForgotten
-	}
-
-	alike := map[choiceKey][]*lists.Choice{}
-	for i := range c.choices {
-		key := keyIn(c.choices[i].File, &c.choices[i])
-		alike[key] = append(alike[key], &c.choices[i])
-	}
-
-	changed.given = map[string]string{}
-	for _, choice := range c.choices {
-		field := answerField(choice)
-		given := r.answerTo(&choice, alike[keyIn(r.answeringList(c, choice.File), &choice)])
-
-		answer, err := lists.ParseAnswer(given)
-		switch {
-		case err == nil && choice.HasRemarks:
-			// Choose would extend the answer about a number or code to its whole column.
-			changed.options.Answers.Set(c.list, choice.Questions[0], answer)
-			changed.given[field] = given
-		case err == nil || given == "only-no":
-			changed.options.Answers.Choose(c.list, choice, answer)
-			changed.given[field] = given
-		case c.given[field] != "":
-			// The user has cleared an earlier answer.
-			changed.options.Answers.Clear(c.list, choice)
-		}
-	}
-	return changed, nil
-}
-
-// answeringList returns the name of the list whose form fields apply to list. This is list itself,
-// unless the user chose to reuse the first list's answers for all lists with the same columns.
-func (r *request) answeringList(c *listCheck, list string) string {
-	if r.PostForm.Has("same") && c.isLikeFirst(list) {
-		return c.result.lists[0].List
-	}
-	return list
-}
-
-// answerTo returns the form's answer to a choice, or "". candidates are the choices of the
-// answering list that may ask the same.
-func (r *request) answerTo(choice *lists.Choice, candidates []*lists.Choice) string {
-	asked := *choice
-	for _, other := range candidates {
-		if other.File != choice.File && asksTheSame(other, choice) {
-			asked = *other
-			break
-		}
-	}
-
-	// Fall back to the answer for the whole column, unless the value may be an opt-out.
-	given := r.PostForm.Get(answerField(asked))
-	if given == "" && asked.HasRemarks && !mayDeny(asked) {
-		return r.PostForm.Get(fieldOfOthers(asked))
-	}
-	return given
-}
-
-// setListOptions sets a list's options from the form. end is the suffix of that list's field names.
-// Absent fields leave their options unchanged, and unrecognized enum values are treated as
-// unspecified.
-func (r *request) setListOptions(o *lists.Options, form url.Values, end string) error {
-	for name, set := range map[string]func(string){
-		"column":     func(text string) { o.Column = text },
-		"encoding":   func(text string) { o.Encoding = text },
-		"source":     func(text string) { o.Source = text },
-		"proof":      func(text string) { o.Proof = text },
-		"confirmed":  func(text string) { o.Confirmed = text == "yes" },
-		"method":     func(text string) { o.Method = consentv1.Method(consentv1.Method_value[text]) },
-		"date_order": func(text string) { o.DateOrder, _ = lists.ParseDateOrder(text) },
-		"country": func(text string) {
-			o.Country = cmp.Or(strings.ToUpper(text), r.console.o.Country)
-		},
-		"notice_version": func(text string) {
-			version, _ := strconv.ParseUint(text, 10, 32)
-			o.NoticeVersion = uint32(version)
-		},
-		"all_rows": func(text string) {
-			o.DenialsOnly = text == "records"
-			o.AllRows = consentv1.EventKind(consentv1.EventKind_value[text])
-		},
-	} {
-		if form.Has(name + end) {
-			set(strings.TrimSpace(form.Get(name + end)))
-		}
-	}
-
-	if form.Has("at" + end) {
-		o.At, o.AtLatest = time.Time{}, time.Time{}
-	}
-	if at := form.Get("at" + end); at != "" {
-		read, err := r.parseTime(at)
-		if err != nil {
-			return err
-		}
-		o.At, o.AtLatest = read.Earliest, read.Latest
-	}
-	return nil
-}
-
 // answerField returns the name of the field for a choice.
 func answerField(c lists.Choice) string {
-	sum := sha256.Sum256([]byte(c.File + "\x00" + c.Column + "\x00" + c.Questions[0].Value))
-	return "answer-" + hex.EncodeToString(sum[:12])
+	return fieldName("answer-", c.File, c.Column, c.Questions[0].Value)
+}
+
+// titleField returns the name of the field for a titleChoice.
+func titleField(list, title string) string { return fieldName("title-", list, title) }
+
+// fieldName returns a field name that identifies the given texts.
+func fieldName(prefix string, texts ...string) string {
+	sum := sha256.Sum256([]byte(strings.Join(texts, "\x00")))
+	return prefix + hex.EncodeToString(sum[:12])
 }
 
 // fieldOfOthers returns the name of the form field that answers all of columnTexts.Others at once.

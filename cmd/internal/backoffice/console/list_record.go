@@ -31,6 +31,7 @@ type recordedList struct {
 	at      time.Time
 	number  uint64 // import number; 0 if the import can't be undone
 	summary importer.Summary
+	rows    int   // accepted rows with an event; a retry makes summary.Written too low
 	err     error // the error that stopped the operation
 
 	ignored *importer.IgnoredOptOuts // undated opt-outs that had no effect, or nil
@@ -149,6 +150,7 @@ func (c *Console) importList(ctx context.Context, check *listCheck, u *upload, i
 		}
 		if row.Reason() == "" {
 			into.add(&row.Row)
+			into.rows += min(1, len(row.Events))
 		}
 		if soFar.Rows%1000 == 0 && soFar.Total > 0 {
 			c.checks.update(func() {

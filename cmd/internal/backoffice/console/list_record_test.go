@@ -176,7 +176,7 @@ func TestSecondUndatedOptOutIsReported(t *testing.T) {
 		return b.record(b.result(b.get(page.path+"/refusals", http.StatusOK)))
 	}
 
-	const warning = "whose people are still allowed: 1"
+	const warning = "or are still allowed: 1"
 	if page := recordOptOuts(); strings.Contains(page.text, "Repeated opt-outs") {
 		t.Errorf("first import shows a warning, want none:\n%s", page.text)
 	}
@@ -254,10 +254,7 @@ func TestOlderImports(t *testing.T) {
 	first := b.get("/lists/imports", http.StatusOK).text
 	older := regexp.MustCompile(`\?page=[^"]+`).FindString(first)
 	second := b.get("/lists/imports"+older, http.StatusOK).text
-	n, m := strings.Count(first, "Nothing to undo"), strings.Count(second, "Nothing to undo")
-	if strings.Contains(first, "?number=") {
-		t.Error("imports page has an undo link for an empty import, want none")
-	}
+	n, m := strings.Count(first, "?number="), strings.Count(second, "?number=")
 	if n != 20 || m != 1 {
 		t.Errorf("got %d imports on page 1 and %d on page 2, want 20 and 1", n, m)
 	}

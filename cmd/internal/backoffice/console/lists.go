@@ -1,10 +1,12 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
 	"net/http"
+	"net/url"
 	"path"
 	"slices"
 	"strings"
@@ -54,11 +56,22 @@ type listCheck struct {
 	rows    int            // rows processed so far
 	done    float64        // progress, from 0 to 1
 	result  *listResult    // result of the last run that wasn't canceled
-	err     error          // error from the last run that wasn't canceled
+	err     error          // error from the last run that wasn't canceled, or errUnchecked
+	asked   formSource     // of the last run that wasn't canceled, even if the answers have changed
 
 	recorded []*recordedList // imports of this list, oldest first
 	preview  *listPreview    // a preview that hasn't been shown yet, or nil
 }
+
+// formSource is the part of a check's outcome that determines the questions of its form.
+type formSource struct {
+	lists            []*checkedList
+	overridesRecords bool // see listResult
+	err              error
+}
+
+// errUnchecked is the error of a list whose answers were rejected, or whose check was stopped.
+var errUnchecked = errors.New("the list hasn't been checked with these answers")
 
 // upload is an uploaded list with its options.
 type upload struct {
@@ -76,6 +89,9 @@ type upload struct {
 	hasAnswers   bool              // the user has answered the questions of a result
 	// columns maps a list to its candidate id columns, if the id column is ambiguous.
 	columns map[string][]string
+
+	rejected   map[string]rejectedFields // by list; empty if all answers are valid
+	isExtended bool                      // the first list's answers apply to the lists like it
 }
 
 // isFor reports whether the permission's channel is of one of the given kinds.
@@ -210,6 +226,7 @@ func (l *listChecks) detachSession(c *listCheck) {
 		l.remove(c)
 	default:
 		c.files, c.list, c.result, c.choices, c.preview = nil, nil, nil, nil, nil
+		c.asked = formSource{}
 		c.expiry.Reset(sessionLength)
 	}
 }
@@ -294,7 +311,9 @@ func aboutList(p func(r *request, now listCheck, c *listCheck) error) page {
 type listsData struct {
 	Words  *people.Renderer
 	Checks []listLink // newest first
-	Wrong  string     // validation error for the submitted form
+
+	Given        url.Values // the submitted form, if it was rejected
+	Wrong, Field string     // the validation error, and the name of its field
 }
 
 type listLink struct {
@@ -302,12 +321,15 @@ type listLink struct {
 	Running    bool
 }
 
-// showLists shows the upload form, with an optional validation error.
+// showLists shows the upload form, with an optional validation error about r.PostForm.
 func (r *request) showLists(status int, wrong string) error {
 	if _, err := r.document(0); err != nil {
 		return err
 	}
-	data := listsData{Words: r.words(0), Wrong: wrong}
+	data := listsData{Words: r.words(0), Given: r.PostForm, Wrong: wrong}
+	if wrong != "" {
+		data.Field = cmp.Or(r.wrong, "file")
+	}
 	if len(data.Words.Permissions()) == 0 {
 		return consent.ErrUnknownVersion
 	}
@@ -349,9 +371,10 @@ func uploadList(r *request) error {
 	return r.redirect(c.path + "/running")
 }
 
-// receiveList parses the upload form, and returns the files and their options.
+// receiveList parses the upload form into r.PostForm, and returns the files and their options.
 func (r *request) receiveList() (upload, error) {
 	form, files, err := readUpload(r.Request, maxUpload)
+	r.PostForm = form
 	if err != nil {
 		return upload{}, err
 	}
@@ -385,7 +408,15 @@ func (r *request) receiveList() (upload, error) {
 	if origin != "auto" && origin != "records" {
 		u.options.Method = consentv1.Method_METHOD_BOUGHT_LIST
 	}
-	err = r.setListOptions(&u.options, form, "")
+
+	if pol := u.options.Policy; pol != nil && pol.Permission(u.options.Permission) == nil {
+		return upload{}, r.mistake("permission", "The policy no longer has this: choose again",
+			"Das steht nicht mehr in den Regeln: bitte neu wählen")
+	}
+	if rejected := r.setListOptions(&u.options, form, ""); len(rejected) > 0 {
+		name := slices.Min(slices.Collect(maps.Keys(rejected)))
+		return upload{}, r.mistake(name, fieldProblems[name][0], fieldProblems[name][1])
+	}
 
 	// With several files, the notice version may not apply to all of them. Keep it as a suggestion
 	// instead of applying it.
@@ -393,7 +424,7 @@ func (r *request) receiveList() (upload, error) {
 		u.notice = u.options.NoticeVersion
 		u.options.NoticeVersion = 0
 	}
-	return u, err
+	return u, nil
 }
 
 // nameOfUpload returns an upload's display name, which lists up to maxNames file names.

@@ -25,7 +25,8 @@ var errTooManyFiles = &mistakeError{
 }
 
 // readUpload reads a multipart form into memory, allowing up to limit bytes of file content. It
-// avoids ParseMultipartForm, which would spill the files to disk.
+// avoids ParseMultipartForm, which would spill the files to disk. On error, it returns the fields
+// that it could read.
 func readUpload(r *http.Request, limit int) (url.Values, []lists.MemoryFile, error) {
 	parts, err := r.MultipartReader()
 	if err != nil {
@@ -35,13 +36,16 @@ func readUpload(r *http.Request, limit int) (url.Values, []lists.MemoryFile, err
 	form := url.Values{}
 	contents := newUploadBuffer(r.ContentLength, limit)
 	fieldBytes := 0
+	var fileErr error // the fields after a rejected file are still read
 	for {
 		part, err := parts.NextPart()
-		if errors.Is(err, io.EOF) {
+		switch {
+		case err != nil && fileErr != nil:
+			return form, nil, fileErr
+		case errors.Is(err, io.EOF):
 			return form, contents.files(), nil
-		}
-		if err != nil {
-			return nil, nil, errListCut
+		case err != nil:
+			return form, nil, errListCut
 		}
 
 		// Count the whole header against the limit, because the field and file names are substrings
@@ -49,21 +53,19 @@ func readUpload(r *http.Request, limit int) (url.Values, []lists.MemoryFile, err
 		const partBytes = 64
 		fieldBytes += partBytes + len(part.Header.Get("Content-Disposition"))
 
-		if part.FormName() == "file" {
-			if err := contents.addFile(part.FileName(), part); err != nil {
-				return nil, nil, err
-			}
-		} else {
+		if part.FormName() != "file" {
 			value, err := io.ReadAll(io.LimitReader(part, maxForm))
 			if err != nil {
-				return nil, nil, errListCut
+				return form, nil, errListCut
 			}
 			form.Add(part.FormName(), string(value))
 			fieldBytes += len(value)
+		} else if fileErr == nil {
+			fileErr = contents.addFile(part.FileName(), part)
 		}
 
 		if fieldBytes > maxUploadFields {
-			return nil, nil, errTooManyFiles
+			return form, nil, errTooManyFiles
 		}
 	}
 }

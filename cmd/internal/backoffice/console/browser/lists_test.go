@@ -246,3 +246,50 @@ func (b *tab) answerConsent() {
 		document.querySelector("#all").selectedIndex`
 	b.do(chromedp.SendKeys(chromedp.CSS("#all"), strings.Repeat(kb.ArrowDown, ask[int](b, below))))
 }
+
+func TestNavigationKeepsWordsWithLargeText(t *testing.T) {
+	t.Parallel()
+	b := newShop(t).officer()
+	b.open("/lists")
+	b.resize(360, 800)
+
+	const broken = `(() => {
+		document.documentElement.style.fontSize = "200%";
+		return [...document.querySelectorAll(".top nav a")].filter((link) => {
+			const text = document.createRange();
+			text.selectNodeContents(link);
+			const lines = text.getClientRects();
+			return lines.length > 1 || lines[0].right > 360;
+		}).map((link) => link.textContent);
+	})()`
+	if got := ask[[]string](b, broken); len(got) > 0 {
+		t.Errorf("links that are broken or cut off = %q, want none", got)
+	}
+}
+
+// TestListKeepsAnswers dismisses a misleading file name, and mistypes a year.
+func TestListKeepsAnswers(t *testing.T) {
+	t.Parallel()
+	b := newShop(t).officer()
+	b.checkFiles("unsubscribes-removed.csv", "Email\nnew@example.org\n")
+	b.mustSay("marks every row as an opt-out")
+	b.inspect("list-named")
+
+	b.do(chromedp.Click(chromedp.CSS(`[value="ignore"]`)))
+	b.proceed("main form .first")
+
+	ask[string](b, `document.querySelector("#all").value = "EVENT_KIND_GRANTED"`)
+	ask[string](b, `document.querySelector("#at").value = "0027-01-04"`)
+	b.enter("#proof", "forms/2026")
+	b.proceed("main form .first")
+	b.wait(`document.activeElement.matches("#at[aria-invalid]")`)
+	b.mustSay("all four digits of the year")
+	b.inspect("list-rejected")
+
+	const kept = `["#all", "#at", "#proof", "main [type=radio]:checked"].
+		map((selector) => document.querySelector(selector).value)`
+	want := []string{"EVENT_KIND_GRANTED", "0027-01-04", "forms/2026", "ignore"}
+	if got := ask[[]string](b, kept); !slices.Equal(got, want) {
+		t.Errorf("answers after the rejection = %q, want %q", got, want)
+	}
+}
