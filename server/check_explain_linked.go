@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/api/checkcore"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
@@ -89,8 +90,9 @@ func (x *explainer) otherIDs() (list []*consentv1.OtherID) {
 		erasedAt := other.Own.ErasedAt()
 		id := &consentv1.OtherID{Erased: erasedAt != 0 && erasedAt >= other.Own.Newest()}
 
+		reassignedAt := x.reassignedAt(other.Events)
 		for _, ev := range ownCandidates(other.Events) {
-			if concernsOtherIDs(&ev.Event) {
+			if concernsOtherIDs(&ev.Event) && ev.Event.OccurredAt > reassignedAt {
 				ev.id, ev.name = other.ID, name
 				id.Events = append(id.Events, x.protoPersonEvent(ev))
 			}
@@ -98,6 +100,17 @@ func (x *explainer) otherIDs() (list []*consentv1.OtherID) {
 		list = append(list, id)
 	}
 	return list
+}
+
+// reassignedAt returns when an id last passed to a new owner, or zero. It folds the events, because
+// the record of a former link has only blocking events.
+func (x *explainer) reassignedAt(events []backend.RecordedEvent) consent.Time {
+	history := make([]event.Event, len(events))
+	for i := range events {
+		history[i] = events[i].ToFold()
+	}
+	fold := rules.FoldContext{Tenant: x.tenant.Number, Names: x.tenant.Names}
+	return rules.FoldHistory(history, fold).ReassignedAt()
 }
 
 // concernsOtherIDs reports whether an event may deny under the person's other ids, or lifts such an

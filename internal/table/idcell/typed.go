@@ -39,13 +39,13 @@ func ParseSubject(text, country string) (ids []string, err error) {
 // parseTypedAddresses handles text that contains an @, or a variant such as "(at)".
 func parseTypedAddresses(text, country string) (ids []string, err error) {
 	found := FindAddresses(text)
-	if slices.ContainsFunc(found, hasUnknownEnding) || len(found) == 0 {
+	if slices.ContainsFunc(found, HasUnknownEnding) || len(found) == 0 {
 		repaired, isSure := repairAddresses(text)
 		meant := FindAddresses(repaired)
 		switch {
 		case repaired == text || len(meant) == 0 || slices.Equal(meant, found):
 			// Typo correction didn't help, so keep the original text.
-		case isSure && !slices.ContainsFunc(meant, hasUnknownEnding):
+		case isSure && !slices.ContainsFunc(meant, HasUnknownEnding):
 			text, found = repaired, meant
 		case len(found) == 0:
 			return append(meant, text), nil
@@ -226,9 +226,9 @@ func cutTypedHost(text string) (host, rest string, isSure bool) {
 // that separator is a mistyped dot.
 func continuesHost(host, separator, label string) bool {
 	longer := host + "." + label
-	if hasUnknownEnding(host) {
+	if HasUnknownEnding(host) {
 		// Treat a separator such as a comma as a dot only if the result has a known domain suffix.
-		return !hasUnknownEnding(longer) || strings.Trim(separator, ".") == ""
+		return !HasUnknownEnding(longer) || strings.Trim(separator, ".") == ""
 	}
 
 	// The host is already valid. Extend it only if that forms a multi-label public suffix, as in
@@ -251,9 +251,9 @@ func addMissingDot(host string) string {
 	return host
 }
 
-// hasUnknownEnding reports whether an address or domain lacks a known public suffix, because it is
+// HasUnknownEnding reports whether an address or domain lacks a known public suffix, because it is
 // mistyped or private.
-func hasUnknownEnding(address string) bool {
+func HasUnknownEnding(address string) bool {
 	host := strings.ToLower(address[strings.IndexByte(address, '@')+1:])
 	ending, isKnown := publicsuffix.PublicSuffix(host)
 	return len(ending) == len(host) || !isKnown && !strings.Contains(ending, ".")

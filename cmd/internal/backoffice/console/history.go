@@ -22,8 +22,8 @@ type eventData struct {
 	Hidden  int  // number of uses that aren't in Uses
 	Unclear bool // the use may have been allowed after all
 
-	what string    // uses only: the description without the evidence
-	at   time.Time // uses only: the time of the use
+	what string // uses only: the description without the evidence
+	use  *consentv1.RecordedEvent
 }
 
 // deniedUses counts the uses that a history marks.
@@ -98,7 +98,7 @@ func (r *request) history(
 		// Collect the filters that the entry matches. The empty filter matches everything.
 		parts := []string{""}
 		if entry.IsUse {
-			r.describeUse(&entry, words, event.GetEvent())
+			r.describeUse(&entry, words, event)
 			parts = append(parts, historyUses)
 		} else {
 			parts = append(parts, historyAnswers)
@@ -134,13 +134,14 @@ func (r *request) history(
 }
 
 // describeUse sets a use's grouping key, and adds links to the decision reports for its time.
-func (r *request) describeUse(entry *eventData, words *people.Renderer, use *consentv1.Event) {
-	entry.at = use.GetOccurredAt().AsTime()
+func (r *request) describeUse(entry *eventData, words *people.Renderer, e *consentv1.RecordedEvent) {
+	entry.use = e
+	use := e.GetEvent()
 	bare := &consentv1.Event{Kind: use.GetKind(), Scope: use.GetScope()}
 	entry.what = strings.TrimSuffix(words.Event(&consentv1.RecordedEvent{Event: bare}).Text, ".")
 
 	for _, name := range use.GetScope().GetPermissions() {
-		link := useLink{words.Permission(name), r.who.reportPath(name, entry.at)}
+		link := useLink{words.Permission(name), r.who.reportPath(name, use.GetOccurredAt().AsTime())}
 		entry.Asks = append(entry.Asks, link)
 	}
 }
@@ -168,7 +169,7 @@ func groupUses(words *people.Renderer, entries []eventData) (list []eventData) {
 		default:
 			newest, oldest := uses[0], uses[len(uses)-1]
 			entry.At = newest.At
-			entry.Text = words.Often(entry.what, len(uses), oldest.at, newest.at)
+			entry.Text = words.Often(entry.what, len(uses), oldest.use, newest.use)
 			entry.Hidden = len(uses) - listedInUse
 			if entry.Hidden > 0 {
 				entry.Uses = uses[:listedInUse]

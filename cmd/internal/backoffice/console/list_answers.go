@@ -226,8 +226,8 @@ func (rejectedFields) Problem(name string) phrase { return fieldProblems[name] }
 // fieldProblems has an error message for each field that the user types into.
 var fieldProblems = map[string]phrase{
 	"at": {
-		"Enter a day from 1970 to today, with all four digits of the year",
-		"Bitte einen Tag von 1970 bis heute angeben, mit allen vier Ziffern des Jahres",
+		"Enter a day from 1980 to today, with all four digits of the year",
+		"Bitte einen Tag von 1980 bis heute angeben, mit allen vier Ziffern des Jahres",
 	},
 	"country": {
 		"This country isn't known: enter its two letters, such as DE",
@@ -237,11 +237,14 @@ var fieldProblems = map[string]phrase{
 		"Enter the version as a whole number, such as 3",
 		"Bitte die Fassung als ganze Zahl angeben, etwa 3",
 	},
-	"source": textTooLong,
-	"proof":  textTooLong,
+	"source": badEvidence,
+	"proof":  badEvidence,
 }
 
-var textTooLong = phrase{"This is too long: shorten it", "Das ist zu lang: bitte kürzen"}
+var badEvidence = phrase{
+	"Enter a short text without e-mail addresses",
+	"Bitte einen kurzen Text ohne E-Mail-Adressen angeben",
+}
 
 // setListOptions sets a list's options from the form. end is the suffix of that list's field names.
 // Absent and rejected fields leave their options unchanged, and unrecognized enum values are
@@ -305,7 +308,9 @@ func (r *request) setTypedOption(o *lists.Options, name, text string) (isValid b
 	return isValid || text == ""
 }
 
-// isValidEvidence reports whether the server accepts an event with this evidence.
+// isValidEvidence reports whether the server accepts this evidence for every row. It rejects a row
+// whose own address is in it, and the other rows would keep that address beyond an erasure.
 func isValidEvidence(evidence event.Evidence) bool {
-	return event.Validate(event.Event{Kind: event.Withdrawn, Evidence: evidence}) == nil
+	return len(idcell.FindAddresses(evidence.Source+" "+evidence.Reference)) == 0 &&
+		event.Validate(event.Event{Kind: event.Withdrawn, Evidence: evidence}) == nil
 }

@@ -13,10 +13,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"google.golang.org/grpc"
-
 	"github.com/consentd/consentd/client"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/grpc"
 )
 
 // listWithQuestions needs a date, a proof, a country and the meaning of a remark.
@@ -67,6 +66,7 @@ func TestBadAnswerIsRejectedAtItsField(t *testing.T) {
 		{"fractional version", "notice_version", "1.5"},
 		{"huge version", "notice_version", "4294967296"},
 		{"source with too many bytes", "source", strings.Repeat("ä", 200)},
+		{"proof with an address", "proof", "mail of " + anna},
 		{"proof with too many bytes", "proof", strings.Repeat("ä", 300)},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -1,16 +1,23 @@
 package console
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+	"uuid"
 
+	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/answerdiff"
+	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/table/idcell"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
@@ -31,6 +38,9 @@ func (r *request) move() ([]*consentv1.Event, error) {
 	// The form carries the lookup from the preview to the confirmation, so that both have the same
 	// events.
 	if !r.PostForm.Has(fieldStranger) {
+		if err := r.refuseIfGivenUp(); err != nil {
+			return nil, err
+		}
 		if err := r.lookUpNewAddress(address); err != nil {
 			return nil, err
 		}
@@ -43,7 +53,10 @@ func (r *request) move() ([]*consentv1.Event, error) {
 	}}
 
 	kinds := kindsOf(address)
-	channels := &consentv1.Scope{Channels: r.channels(kinds)}
+	if !r.PostForm.Has(fieldChannels) {
+		r.PostForm[fieldChannels] = r.channels(kinds)
+	}
+	channels := &consentv1.Scope{Channels: r.PostForm[fieldChannels]}
 	givenUp := &consentv1.Evidence{Source: people.ChangeOfAddress}
 	isReplaced := slices.Equal(kindsOf(r.who.ID), kinds)
 	mayBeReassigned := isReplaced && slices.Contains(kinds, event.KindPhone)
@@ -56,6 +69,9 @@ func (r *request) move() ([]*consentv1.Event, error) {
 			Kind:     consentv1.EventKind_EVENT_KIND_INVALIDATED,
 			Scope:    &consentv1.Scope{Everything: true},
 			Evidence: givenUp,
+		}, &consentv1.Event{
+			Subject: r.who.ID,
+			Kind:    consentv1.EventKind_EVENT_KIND_UNLINKED,
 		})
 	}
 	if isReplaced {
@@ -64,13 +80,6 @@ func (r *request) move() ([]*consentv1.Event, error) {
 			Kind:     consentv1.EventKind_EVENT_KIND_UNDELIVERABLE,
 			Scope:    channels,
 			Evidence: givenUp,
-		})
-	}
-
-	if mayBeReassigned {
-		events = append(events, &consentv1.Event{
-			Subject: r.who.ID,
-			Kind:    consentv1.EventKind_EVENT_KIND_UNLINKED,
 		})
 	}
 
@@ -85,8 +94,8 @@ func (r *request) move() ([]*consentv1.Event, error) {
 }
 
 // timeBeforeWrite returns a time that precedes the form's write by the servers' clock, and saves it
-// in the form. A link needs such a time if its write also has an unlink, because the link wins a
-// tie. The new number would then be linked with the old one, and with no other id of the person.
+// in the form. The link of a new number needs such a time, because the old number passes to a new
+// owner only if it was linked before its invalidation.
 func (r *request) timeBeforeWrite(events []*consentv1.Event) (*timestamppb.Timestamp, error) {
 	const field = "linked_at"
 	if at, err := time.Parse(time.RFC3339Nano, r.PostForm.Get(field)); err == nil {
@@ -103,6 +112,43 @@ func (r *request) timeBeforeWrite(events []*consentv1.Event) (*timestamppb.Times
 	return timestamppb.New(at), nil
 }
 
+func isUnlink(e *consentv1.Event) bool {
+	return e.GetKind() == consentv1.EventKind_EVENT_KIND_UNLINKED
+}
+
+// writeInSteps is like write, but sends an unlink and the events after it in a second write.
+//
+// An unlink applies from the time in its request id, and the form's id is as old as the preview. An
+// opt-out that has arrived under the old number since would no longer reach the other ids.
+func (r *request) writeInSteps(
+	ctx context.Context, write *consentv1.WriteEventsRequest,
+) (*consentv1.WriteEventsResponse, *people.Receipt, error) {
+	split := slices.IndexFunc(write.GetEvents(), isUnlink)
+	if split < 0 {
+		return r.write(ctx, write)
+	}
+
+	second := proto.CloneOf(write)
+	write.Events, second.Events = write.GetEvents()[:split], second.GetEvents()[split:]
+	first, _, err := r.write(ctx, write)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	// The local clock may be behind, so use the servers'.
+	id := backend.RequestID(uuid.NewV7()).WithTime(consent.TimeOf(r.console.clock.now()) + 1)
+	second.RequestId = uuid.UUID(id).String()
+	reply, _, err := r.write(ctx, second)
+	if err != nil {
+		return nil, nil, &client.WriteError{RequestID: write.GetRequestId(), Unknown: true, Err: err}
+	}
+
+	if compared := reply.GetComparison(); compared != nil {
+		compared.Subjects = append(first.GetComparison().GetSubjects(), compared.GetSubjects()...)
+	}
+	return reply, nil, nil
+}
+
 // newAddress returns the email address or phone number in the form.
 func (r *request) newAddress() (string, error) {
 	ids, err := parseID(r.PostFormValue("address"), r.console.o.Country)
@@ -112,7 +158,9 @@ func (r *request) newAddress() (string, error) {
 
 	// An id may have any form, but messages need a complete address.
 	usable := slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
-		return strings.Contains(id, "@") && !slices.Equal(idcell.FindAddresses(id), []string{id})
+		isComplete := slices.Equal(idcell.FindAddresses(id), []string{id}) &&
+			!idcell.HasUnknownEnding(id)
+		return strings.Contains(id, "@") && !isComplete
 	})
 
 	switch {
@@ -129,11 +177,41 @@ func (r *request) newAddress() (string, error) {
 	return ids[0], nil
 }
 
-// The boolean form fields that describe the new address.
+// The form fields that describe the new address.
 const (
+	fieldChannels = "channels" // the policy's channels of its kind
 	fieldBounced  = "bounced"  // its history has a bounce
 	fieldStranger = "stranger" // it has a history, but no link with the person's id
 )
+
+// refuseIfGivenUp returns an error if the page's number was given up, and has had no owner since.
+// It is no longer linked, so a second move from it wouldn't link the new number with the person.
+func (r *request) refuseIfGivenUp() error {
+	events, _, err := r.tenant().Events(r.Context(), r.who.ID, current(), false)
+	if err != nil && !errors.Is(err, consent.ErrUnknownTenant) {
+		return err
+	}
+
+	isUnlinked := false
+	for _, recorded := range slices.Backward(events) {
+		switch kind := recorded.GetEvent().GetKind(); {
+		case recorded.GetRetractedAt() != nil:
+		case kind == consentv1.EventKind_EVENT_KIND_UNLINKED:
+			isUnlinked = true
+		case isUnlinked && recorded.GetEvent().GetEvidence().GetSource() == people.ChangeOfAddress:
+			return r.mistake("address",
+				"This number was given up already, and is no longer linked with the person. If the "+
+					"new number was wrong, find that one, and record the right one there",
+				"Diese Nummer wurde schon aufgegeben und ist nicht mehr mit der Person verknüpft. "+
+					"War die neue Nummer falsch, bitte jene suchen und dort die richtige erfassen")
+		case kind == consentv1.EventKind_EVENT_KIND_LINKED,
+			kind == consentv1.EventKind_EVENT_KIND_GRANTED,
+			kind == consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET:
+			return nil
+		}
+	}
+	return nil
+}
 
 // lookUpNewAddress sets the form fields that describe the new address.
 func (r *request) lookUpNewAddress(address string) error {

@@ -198,7 +198,7 @@ func (o *outcome) begin(r *request) <-chan struct{} {
 	go func() {
 		// The write waits only for the commit, because the staleness bound may be longer than a
 		// page can wait.
-		reply, receipt, err := r.write(ctx, &consentv1.WriteEventsRequest{
+		reply, receipt, err := r.writeInSteps(ctx, &consentv1.WriteEventsRequest{
 			RequestId: o.RequestID,
 			Events:    events,
 			Compare:   true,
@@ -246,11 +246,8 @@ func (r *request) firstSent() time.Time {
 
 // datedDenials returns the events with at as the timestamp of each undated blocking event. Erasures
 // stay undated, because they must cover everything up to the time they are executed. So do the
-// events that give up a number, because they must have the time of their unlink.
+// events that give up a number, because their unlink must follow within minutes.
 func datedDenials(events []*consentv1.Event, at time.Time) []*consentv1.Event {
-	isUnlink := func(e *consentv1.Event) bool {
-		return e.GetKind() == consentv1.EventKind_EVENT_KIND_UNLINKED
-	}
 	if at.IsZero() || slices.ContainsFunc(events, isUnlink) {
 		return events
 	}

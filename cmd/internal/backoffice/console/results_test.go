@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -81,7 +82,7 @@ func TestLastErasureCoversAllIDs(t *testing.T) {
 			continue
 		}
 		result.mustRead(t, "All linked ids of this person are erased")
-		letter.mustRead(t, "was erased, too.")
+		letter.mustRead(t, "was erased, too, apart from")
 		letter.mustLack(t, "Name them", "name them")
 	}
 }
@@ -190,6 +191,73 @@ func TestNextOwnerOfNumber(t *testing.T) {
 	}
 }
 
+// TestOptOutDuringMove records an opt-out under the old number after the preview, and again after
+// an attempt whose second step has failed.
+func TestOptOutDuringMove(t *testing.T) {
+	t.Parallel()
+	for _, failsOnce := range []bool{false, true} {
+		var isDown atomic.Bool
+		c := failing(t, newServer(t, nil), func(request any) bool {
+			sent, _ := request.(*consentv1.WriteEventsRequest)
+			return isDown.Load() && slices.ContainsFunc(sent.GetEvents(), isUnlink)
+		})
+		write(t, c, grant(time.Hour, "newsletter/email"), annaLinked(annaTel))
+
+		b := open(t, c)
+		path := b.find(annaTel).path + "/record/move"
+		form := b.post(path, http.StatusOK, url.Values{"address": {"+491717654321"}}).fields()
+		if failsOnce {
+			isDown.Store(true)
+			b.post(path, http.StatusBadGateway, form).mustLack(t, "Nothing was recorded")
+			isDown.Store(false)
+		}
+
+		stop := by(annaTel, useFromNow(t, "newsletter/email"))
+		stop.Kind, stop.OccurredAt = consentv1.EventKind_EVENT_KIND_WITHDRAWN, nil
+		write(t, c, stop)
+		b.post(path, http.StatusOK, form).mustHave(t, "The new address is recorded")
+		if isAllowed(t, c, "newsletter/email") {
+			t.Errorf("the move has undone the opt-out (after a failed attempt: %t)", failsOnce)
+		}
+	}
+}
+
+// TestCorrectingMistypedNumber checks that the right number ends up linked with the person.
+func TestCorrectingMistypedNumber(t *testing.T) {
+	t.Parallel()
+	const typo, right = "+491717654312", "+491717654321"
+	b, c := openWithConsents(t, anna, annaTel)
+	write(t, c, annaLinked(annaTel))
+	b.say(annaTel, actionMove, url.Values{"address": {typo}})
+
+	b.post(b.find(annaTel).path+"/record/move", http.StatusBadRequest, url.Values{"address": {right}}).
+		mustHave(t, "This number was given up already")
+	b.say(typo, actionMove, url.Values{"address": {right}})
+
+	b.say(typo, "object", url.Values{"kind": {"all"}})
+	if got := allowed(t, c, anna); got == "" {
+		t.Error("allowed(address) after an opt-out under the mistyped number = nothing, want more")
+	}
+	b.say(anna, "object", url.Values{"kind": {"all"}})
+	b.find(right).mustRead(t, "Newsletter by phone Denied Opted out.")
+}
+
+// TestMoveReassignsNumber checks that the next owner inherits no opt-out with the number.
+func TestMoveReassignsNumber(t *testing.T) {
+	t.Parallel()
+	b, c := openWithConsents(t, anna)
+	write(t, c, by(annaTel, eventOf(consentv1.EventKind_EVENT_KIND_OBJECTED)))
+	b.say(annaTel, actionMove, url.Values{"address": {"+491717654321"}})
+
+	link := annaLinked(annaTel)
+	link.OccurredAt = useFromNow(t, "").GetOccurredAt()
+	write(t, c, link)
+	if got := allowed(t, c, anna); !strings.Contains(got, "offers/email") {
+		t.Errorf("allowed(next owner) = %q, want offers/email", got)
+	}
+	b.find("+491717654321").mustRead(t, "Objected to marketing.")
+}
+
 func TestMovingBackToOldNumber(t *testing.T) {
 	t.Parallel()
 	const newTel = "+491717654321"
@@ -247,6 +315,7 @@ func TestBadValueReturnsToItsField(t *testing.T) {
 		{"fact", "sale", "0027-01-04"},
 		{actionMove, "address", "e2.neu@gmx"},
 		{actionMove, "address", "neu@"},
+		{actionMove, "address", "cara@gmx.d"},
 		{actionMove, "address", "@example.org"},
 	} {
 		fields := url.Values{}

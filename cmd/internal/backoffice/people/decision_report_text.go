@@ -59,8 +59,8 @@ func (w *Renderer) DecisionReport(r *DecisionReport) *DecisionReportText {
 	}
 
 	isElsewhere := map[*consentv1.RecordedEvent]bool{}
-	for _, block := range r.blocks {
-		isElsewhere[block.recorded] = block.isElsewhere()
+	for _, e := range r.from.events {
+		isElsewhere[e.recorded] = e.isElsewhere()
 	}
 	for _, ev := range r.Events {
 		shown := then.Event(narrowed(ev, r.Permission))
@@ -251,7 +251,7 @@ func (w *Renderer) useProof(r *DecisionReport) (facts []Fact) {
 	title := words{"Message or other use", "Nachricht oder andere Nutzung"}
 	for _, recorded := range effectiveEvents(r.Events) {
 		if use := recorded.GetEvent(); use.GetKind() == consentv1.EventKind_EVENT_KIND_USED {
-			at := w.eventTime(momentOf(use))
+			at := w.eventTime(momentOf(recorded))
 			parts := append([]string{at}, w.evidence(use.GetEvidence())...)
 			facts = w.appendFact(facts, title, strings.Join(parts, "; "))
 		}

@@ -90,8 +90,8 @@ func groundSentences(reason consent.Reason, ground *entry) (sentences rules.Sent
 	switch {
 	case isMove(ground.recorded.GetEvent()):
 		return rules.Sentences{
-			Person: words{"You gave up this address or number.",
-				"Sie haben diese Adresse oder Nummer aufgegeben."},
+			Person: words{"This address or number was given up.",
+				"Diese Adresse oder Nummer wurde aufgegeben."},
 			Staff: words{"The address or number was given up.",
 				"Die Adresse oder Nummer wurde aufgegeben."},
 		}, true

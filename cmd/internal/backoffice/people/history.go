@@ -201,6 +201,7 @@ func (t *Tenant) readOthers(ctx context.Context, f *File, i int) error {
 	}
 
 	subject.others = othersIn(reply)
+	subject.reassignedAt = timeOf(reply.GetReassignedAt())
 	hasData := func(id *consentv1.OtherID) bool { return !id.GetErased() }
 	subject.areOthersErased = len(reply.GetOtherIds()) > 0 &&
 		!slices.ContainsFunc(reply.GetOtherIds(), hasData)

@@ -135,3 +135,76 @@ func BenchmarkMarkUses(b *testing.B) {
 		})
 	}
 }
+
+// TestOwnersOfReassignedNumber checks that no document attributes one owner's events to the other.
+// Anna has the number until day 30, and Carl from day 40.
+func TestOwnersOfReassignedNumber(t *testing.T) {
+	const (
+		number, carl, calls = "+491713920700", "carl@example.com", "newsletter/phone"
+
+		used      = consentv1.EventKind_EVENT_KIND_USED
+		withdrawn = consentv1.EventKind_EVENT_KIND_WITHDRAWN
+	)
+	withProof := func(e *consentv1.Event, id, reference string) *consentv1.Event {
+		e.Subject, e.Evidence = id, proven(0).GetEvidence()
+		e.Evidence.Reference = reference
+		return e
+	}
+	link := func(id string, day int) *consentv1.Event {
+		e := eventOn(id, consentv1.EventKind_EVENT_KIND_LINKED, day)
+		e.Linked = []string{number}
+		return e
+	}
+	unlink := eventOn(number, consentv1.EventKind_EVENT_KIND_UNLINKED, 30)
+	unlink.OccurredAt.Seconds++
+
+	tenant := newFixture(t).tenant(t, rulingPolicy)
+	for _, e := range []*consentv1.Event{
+		link(anna, 0),
+		withProof(proven(1, news), carl, "carl/1"),
+		withProof(eventOn("", consentv1.EventKind_EVENT_KIND_OBJECTED, 10), number, "anna/1"),
+		withProof(eventOn("", withdrawn, 11), anna, "anna/2"),
+		eventOn(number, used, 20, calls), eventOn(carl, used, 20, news),
+		eventOn(number, consentv1.EventKind_EVENT_KIND_INVALIDATED, 30), unlink,
+		link(carl, 40),
+		eventOn(number, used, 45, calls),
+		withProof(eventOn("", withdrawn, 50), carl, "carl/2"),
+		withProof(proven(55, calls), number, "carl/3"),
+		eventOn(carl, used, 60, news),
+	} {
+		tenant.write(t, e)
+	}
+
+	for _, tt := range []struct {
+		id, permission string
+		day            int
+		want           []string
+		stranger       string
+	}{
+		{carl, news, 20, []string{"allowed? Yes."}, "anna/"},
+		{carl, news, 60, []string{"allowed? No.", "carl/2"}, "anna/"},
+		{number, calls, 20, []string{"allowed? No.", "anna/1", "anna/2"}, "carl/"},
+		{number, calls, 45, []string{"allowed? No.", "were canceled"}, "anna/"},
+	} {
+		report, err := tenant.DecisionReport(t.Context(), tt.id, tt.permission, onDay(tt.day).AsTime())
+		if err != nil {
+			t.Fatal(err)
+		}
+		var file strings.Builder
+		if err := report.HTML(&file, "en", time.UTC); err != nil {
+			t.Fatal(err)
+		}
+
+		mustHave(t, file.String(), tt.want...)
+		if strings.Contains(file.String(), tt.stranger) {
+			t.Errorf("the file on %s, day %d, has a proof of the other owner:\n%s",
+				tt.id, tt.day, between(file.String(), "<main>", "</main>"))
+		}
+	}
+
+	for _, id := range []string{carl, number} {
+		if letter := letterOf(t, tenant.read(t, id)); strings.Contains(letter, "anna/") {
+			t.Errorf("the letter for %s has Anna's proof:\n%s", id, between(letter, "<main>", "</main>"))
+		}
+	}
+}

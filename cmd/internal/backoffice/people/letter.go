@@ -174,8 +174,9 @@ func (f *File) LacksTexts() bool {
 // MarkedUses returns the number of uses that the letter marks as not allowed or unclear.
 func (f *File) MarkedUses() (n int) {
 	for i := range f.Subjects {
-		for _, use := range f.Subjects[i].Denied {
-			if use.disclosed() != nil {
+		subject := &f.Subjects[i]
+		for _, recorded := range subject.ownersEvents() {
+			if subject.Denied[recorded].disclosed() != nil {
 				n++
 			}
 		}

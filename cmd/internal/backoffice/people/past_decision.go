@@ -27,6 +27,8 @@ type PastDecision struct {
 	isUnordered     bool // the decision depends on the order of events without an exact time
 	guardianRefused bool // see history.hasGuardianRefusal
 
+	from   useCase // the case that was decided
+	owned  span    // see replayer.owned
 	use    span    // the times that the use may have had
 	blocks history // the blocking events that applied, or may have; see history.optOutsFirst
 	// consent is the deciding consent, or the one that an opt-out ended. confirmation belongs to
@@ -82,6 +84,7 @@ func (c useCase) judge(use span, served *consentv1.Answer) *PastDecision {
 		Allowed:    explanation.Decision.Allowed,
 		Reason:     explanation.Decision.Reason,
 		source:     sourceOf(explanation),
+		from:       c,
 		use:        use,
 		lastSale:   record.Expand(c.names).Attributes.LastSale,
 		next:       explanation.Decision.NextChange,

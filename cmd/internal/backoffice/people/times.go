@@ -24,21 +24,24 @@ var (
 type moment struct {
 	at         time.Time // zero if there is no event
 	isBlocking bool
+	isImported bool
 	isUndated  bool // at is the time of a list, and the event may be much older
 }
 
-func momentOf(e *consentv1.Event) moment {
+func momentOf(recorded *consentv1.RecordedEvent) moment {
+	e := recorded.GetEvent()
 	if e.GetOccurredAt() == nil {
 		return moment{}
 	}
 	return moment{
 		at:         e.GetOccurredAt().AsTime(),
 		isBlocking: EventOf(e).IsDenial(),
+		isImported: recorded.GetImportNumber() != 0,
 		isUndated:  e.GetUndated(),
 	}
 }
 
-func (e *entry) moment() moment { return momentOf(e.recorded.GetEvent()) }
+func (e *entry) moment() moment { return momentOf(e.recorded) }
 
 // startsDay reports whether t is midnight in its zone.
 func startsDay(t time.Time) bool {
@@ -57,12 +60,16 @@ func dateIn(t time.Time, zone *time.Location) time.Time {
 // day is in the document's zone, or in a zone that commands and imports use by default. The stored
 // time may be real all the same.
 func (m moment) statedDay(own *time.Location) (start time.Time, found bool) {
-	isBoundary, farthest := startsDay, eastmost
-	if m.isBlocking {
-		isBoundary, farthest = endsDay, westmost
+	isBoundary, zones := startsDay, []*time.Location{own, time.UTC}
+	switch {
+	case m.isBlocking:
+		isBoundary, zones = endsDay, append(zones, westmost)
+	case m.isImported:
+		// Outside an import, that time is real: it is 11:00 in Berlin, when many campaigns are sent.
+		zones = append(zones, eastmost)
 	}
 
-	for _, zone := range []*time.Location{own, time.UTC, farthest} {
+	for _, zone := range zones {
 		if at := m.at.In(zone); isBoundary(at) {
 			return dateIn(at, zone), true
 		}
@@ -94,6 +101,8 @@ func (m moment) ends(unit time.Duration) bool {
 
 // span holds the earliest and the latest time that an event may have had.
 type span struct{ first, last consent.Time }
+
+func (s span) contains(at consent.Time) bool { return s.first <= at && at <= s.last }
 
 // span returns the times that an event may have had. A stated day may be meant in its own zone or
 // in the document's.

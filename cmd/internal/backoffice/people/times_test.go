@@ -48,7 +48,8 @@ func TestDayInAnotherZone(t *testing.T) {
 		w := rendererOf(t, rulingPolicy, "en", true)
 		w.zone = time.FixedZone("", tt.hoursEast*60*60)
 
-		m := momentOf(storedAt(t, eventOn(anna, tt.kind, 0, news), tt.at))
+		stored := storedAt(t, eventOn(anna, tt.kind, 0, news), tt.at)
+		m := momentOf(&consentv1.RecordedEvent{Event: stored, ImportNumber: 1})
 		if shown, day := w.eventTime(m), w.eventDay(m); shown != tt.shown || day != tt.day {
 			t.Errorf("%s at %s in UTC%+d is shown as %q and %q, want %q and %q",
 				tt.kind, tt.at, tt.hoursEast, shown, day, tt.shown, tt.day)
@@ -69,8 +70,8 @@ func TestOrderOfMessageAndOptOut(t *testing.T) {
 			"Unclear", "<td>20 March 2026 ("},
 		{"message with a day in UTC", "2026-03-20T00:00:00Z", "2026-03-20T14:00:00Z", false,
 			"Unclear", "<td>20 March 2026 ("},
-		{"message with a day in an unknown zone", "2026-03-19T10:00:00Z", "2026-03-20T20:00:00Z",
-			false, "Unclear", "19 March 2026, 11:00 or later"},
+		{"campaign at 11:00", "2026-03-19T10:00:00Z", "2026-03-19T10:25:00Z",
+			false, "Yes", "<td>19 March 2026, 11:00 ("},
 		{"opt-out on the next day", "2026-03-19T23:00:00Z", "2026-03-21T08:00:00Z", false,
 			"Yes", ""},
 		{"opt-out with a day in an unknown zone", "2026-03-20T07:00:00Z",
