@@ -111,11 +111,16 @@ func (c *eventCorrector) hasValidUse(key Key, part *event.Event, until consent.T
 	}
 
 	// A backfill would read a long history for each event, and the fold backdates them anyway.
-	if len(s.changes) > maxRecentEvents || c.txn.countEvents(key, maxSearched) >= maxSearched {
+	if len(s.changes) > maxRecentEvents || s.counted >= maxSearched {
+		return false
+	}
+	stored, isLong := c.txn.usesAndRetractions(key, part.Evidence.Reference, maxSearched)
+	if isLong {
+		s.counted = maxSearched
 		return false
 	}
 
-	history := c.txn.historyOf(key, s, part.Kind, event.EvidenceAdded, event.Retracted)
+	history := withChanges(stored, s.changes)
 	retracted := retractionTargetsOf(c.txn.plainEvents(history))
 	return slices.ContainsFunc(history, func(known storedEvent) bool {
 		isUse := known.at <= until && rules.IsReplayOf(part, known.event)

@@ -101,7 +101,7 @@ func (w *eventWriter) isBackfill(positions []int) bool {
 
 	length := s.run.read
 	if !s.loaded && len(s.before) > 0 {
-		length = txn.countEvents(key, maxBatchedHistory)
+		length = txn.batchedLength(key, s)
 	}
 	switch {
 	case length+len(s.changes)+len(positions) <= maxShortHistory:
@@ -118,14 +118,28 @@ func (w *eventWriter) isBackfill(positions []int) bool {
 	}
 
 	// Count again, ignoring the history's link events. An event that is out of order only relative
-	// to a link can be applied from the history's summary.
-	var newest consent.Time
+	// to a link can be applied from the history's summary. Stored events from before the batch make
+	// none of its events late.
+	from := event.MaxTime
+	for _, i := range positions {
+		from = min(from, w.write.Events[i].Event.OccurredAt)
+	}
+
+	hasEnough := w.write.countLate(positions, 0) >= minLateEventsToBatch
 	isOther := func(kind event.Kind) bool { return kind != event.Linked }
-	txn.eachEventAfterChanges(key, event.MinTime, isOther, func(stored *storedEvent) bool {
-		newest = max(newest, stored.at)
-		return true
+	txn.eachEventAfterChanges(key, from, isOther, func(stored *storedEvent) bool {
+		hasEnough = hasEnough || w.write.countLate(positions, stored.at) >= minLateEventsToBatch
+		return !hasEnough
 	})
-	return w.write.countLate(positions, newest) >= minLateEventsToBatch
+	return hasEnough
+}
+
+// batchedLength counts a subject's stored events, up to maxBatchedHistory. It reads them only once.
+func (txn *entryTxn) batchedLength(key Key, s *pendingSubject) int {
+	if !s.isCounted {
+		s.counted, s.isCounted = txn.countEvents(key, maxBatchedHistory), true
+	}
+	return s.counted
 }
 
 // countLate counts the out-of-order events among the given indexes of w.Events. An event is out of

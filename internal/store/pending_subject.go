@@ -20,6 +20,10 @@ type pendingSubject struct {
 	history []storedEvent
 	loaded  bool
 	run     replayRun
+	// counted is a lower bound of the ledger's events, and the result of batchedLength if isCounted
+	// is set.
+	counted   int
+	isCounted bool
 	// consents caches the subject's stored consents, which isPlainUse reads to see whether a Used
 	// event refers to one.
 	consents *[]storedEvent
