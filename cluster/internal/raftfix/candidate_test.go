@@ -9,6 +9,35 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// A follower protects its leader for one election timeout, and no longer.
+func TestSilentLeaderIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := openScripted(t, newMemLog(0))
+		defer p.close()
+		p.append(2, 1, 1, 1, 2)
+
+		time.Sleep(testElectionTimeout - time.Nanosecond)
+		if p.preVotesFor("c", 3, 2, 2) || p.votesFor("c", 3, 2, 2) {
+			t.Error("pre-vote or vote within the leader's timeout was granted, want both rejected")
+		}
+
+		time.Sleep(time.Nanosecond)
+		if !p.preVotesFor("c", 3, 2, 2) {
+			t.Error("pre-vote after the leader's timeout was rejected, want it granted")
+		}
+		if p.preVotesFor("c", 3, 1, 1) || p.votesFor("c", 3, 1, 1) {
+			t.Error("pre-vote or vote for a stale log was granted, want both rejected")
+		}
+
+		// The vote request has made Raft forget its leader, so it needs a new one.
+		p.append(3, 2, 2, 1, 3)
+		time.Sleep(testElectionTimeout)
+		if !p.votesFor("c", 4, 3, 3) {
+			t.Error("vote after the leader's timeout was rejected, want it granted")
+		}
+	})
+}
+
 // In TestVoteBelongsToAReplica, replica c takes over the address of replica b after b was granted a
 // vote. As in all versions, vote requests carry both the candidate's id and its address.
 func TestVoteBelongsToAReplica(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -23,6 +24,11 @@ func (f *requestFilter) filterPreVote(
 
 	filtered := *request
 	filtered.ID = f.knownVoter(request.ID)
+
+	// Raft exempts only the leader itself from its refusal. It doesn't store a pre-vote's address.
+	if leader := f.silentLeader(); leader != "" {
+		filtered.Addr = []byte(leader)
+	}
 	return &filtered, nil
 }
 
@@ -38,7 +44,35 @@ func (f *requestFilter) filterVote(
 	filtered := *request
 	filtered.ID = f.knownVoter(request.ID)
 	filtered.Addr = candidateName(request)
+
+	// The flag has no other effect than to exempt the request from Raft's refusal.
+	if f.silentLeader() != "" {
+		filtered.LeadershipTransfer = true
+	}
 	return &filtered, nil
+}
+
+// silentLeader returns the address of a follower's leader if that leader has been silent for an
+// election timeout, and otherwise "". The follower may then vote for another replica.
+//
+// Raft refuses all votes while it knows a leader, and forgets the leader only when its own timer
+// fires, after one to three timeouts. A failover would thus wait for the slowest timer of a quorum.
+// The Raft thesis (4.2.3) refuses votes for only one timeout, so that the fastest timer decides.
+// Not reported upstream: requestVote and requestPreVote should check the time of the last contact.
+//
+// The refusal only protects a working leader from needless elections. No read relies on it: see
+// confirmTerm in package readindex.
+func (f *requestFilter) silentLeader() raft.ServerAddress {
+	if !f.raft.is(raft.Follower) {
+		return ""
+	}
+
+	r := f.raft.Load()
+	if time.Since(r.LastContact()) < r.ReloadableConfig().HeartbeatTimeout {
+		return ""
+	}
+	leader, _ := r.LeaderWithID()
+	return leader
 }
 
 // checkTimeoutNow rejects a TimeoutNow request while this replica isn't allowed to request votes.
