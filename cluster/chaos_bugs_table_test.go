@@ -8,6 +8,7 @@ type chaosBug struct {
 
 var chaosBugs = []chaosBug{
 	{"skip the sync of the log", []string{"power loss of all"}},
+	{"acknowledge before the leader's sync", []string{"power loss within the leader's sync"}},
 	{"acknowledge before commit", []string{"leader can't send", "leader cut off by a coup"}},
 	{
 		"call lost leadership not written",

@@ -29,7 +29,7 @@ func TestReplicationBackoff(t *testing.T) {
 		if got := away.entries(); !slices.Contains(got, "meanwhile") {
 			t.Errorf("reconnected follower applied %q, want it to include %q", got, "meanwhile")
 		}
-		if leader.backoff.isBlocked(raft.ServerID(away.id)) {
+		if leader.transport.backoff.isBlocked(raft.ServerID(away.id)) {
 			t.Error("isBlocked(reconnected follower) = true, want false")
 		}
 		if leader.State() != raft.Leader {
@@ -86,13 +86,13 @@ func TestWaitForHeartbeatEnds(t *testing.T) {
 			time.Sleep(2 * testElectionTimeout)
 		},
 		"a newer term": func(_ *memCluster, leader, _ *memRaft) {
-			leader.backoff.mu.Lock()
-			defer leader.backoff.mu.Unlock()
-			leader.backoff.term = 100
+			leader.transport.backoff.mu.Lock()
+			defer leader.transport.backoff.mu.Unlock()
+			leader.transport.backoff.term = 100
 		},
 		"Raft shuts down": func(_ *memCluster, leader, _ *memRaft) { leader.Shutdown() },
 		"a heartbeat succeeds": func(_ *memCluster, leader, away *memRaft) {
-			leader.backoff.release(raft.ServerID(away.id))
+			leader.transport.backoff.release(raft.ServerID(away.id))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -105,7 +105,7 @@ func TestWaitForHeartbeatEnds(t *testing.T) {
 				ended := make(chan struct{})
 				go func() {
 					defer close(ended)
-					leader.backoff.waitForHeartbeat(raft.ServerID(away.id),
+					leader.transport.backoff.waitForHeartbeat(raft.ServerID(away.id),
 						raft.ServerAddress(away.id), leader.CurrentTerm())
 				}()
 				time.Sleep(time.Minute)
@@ -114,7 +114,7 @@ func TestWaitForHeartbeatEnds(t *testing.T) {
 					t.Fatal("waitForHeartbeat(unreachable follower) returned, want it to block")
 				default:
 				}
-				if !leader.backoff.isBlocked(raft.ServerID(away.id)) {
+				if !leader.transport.backoff.isBlocked(raft.ServerID(away.id)) {
 					t.Error("isBlocked(unreachable follower) = false, want true")
 				}
 				end(m, leader, away)
@@ -148,7 +148,7 @@ func TestReplicationBackoffClosesTheSnapshot(t *testing.T) {
 		stream, ended := &closingStream{strings.NewReader(""), make(chan struct{})},
 			make(chan error, 1)
 		go func() {
-			ended <- leader.backoff.InstallSnapshot(raft.ServerID(away.id),
+			ended <- leader.transport.backoff.InstallSnapshot(raft.ServerID(away.id),
 				raft.ServerAddress(away.id),
 				&raft.InstallSnapshotRequest{Term: leader.CurrentTerm()},
 				new(raft.InstallSnapshotResponse), stream)
@@ -160,7 +160,7 @@ func TestReplicationBackoffClosesTheSnapshot(t *testing.T) {
 			t.Fatalf("InstallSnapshot(unreachable follower) = %v, want it to block", err)
 		default:
 		}
-		leader.backoff.release(raft.ServerID(away.id))
+		leader.transport.backoff.release(raft.ServerID(away.id))
 		if err := <-ended; err == nil {
 			t.Error("InstallSnapshot(unreachable follower) succeeded, want an error")
 		}
@@ -192,7 +192,7 @@ func TestShutdownEndsASnapshotTransfer(t *testing.T) {
 		follower := &installingFollower{installed: make(chan struct{})}
 		defer close(follower.installed)
 
-		sender := &replicationBackoff{Network: follower, raft: leader.backoff.raft}
+		sender := &replicationBackoff{Network: follower, raft: leader.transport.backoff.raft}
 		stream := &closingStream{strings.NewReader(""), make(chan struct{})}
 		ended := make(chan error, 1)
 		go func() {

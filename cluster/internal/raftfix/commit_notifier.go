@@ -29,7 +29,7 @@ import (
 type commitNotifier struct {
 	Network
 	raft  *raftRef
-	log   followerLog
+	log   *overlappingLog
 	sizer requestSizer
 	sends sync.WaitGroup // messages in flight
 
@@ -92,8 +92,7 @@ func (c *commitNotifier) AppendEntries(
 	if err != nil {
 		return err
 	}
-	c.recordResponse(id, request, response)
-	return nil
+	return c.handleResponse(id, request, response)
 }
 
 // InstallSnapshot implements raft.Transport. On success, it reports the follower's new position to
@@ -189,18 +188,29 @@ func (c *commitNotifier) abdicate(term uint64) bool {
 	return term > before
 }
 
-// recordResponse updates a follower's match index, and sends it the commit index if needed.
-func (c *commitNotifier) recordResponse(
+// handleResponse records a follower's response, and waits until the acknowledged entries are on
+// the local disk too (see overlappingLog). After an error, Raft must not see the response.
+func (c *commitNotifier) handleResponse(
 	id raft.ServerID, request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse,
-) {
+) error {
 	if !response.Success {
-		return
+		return nil
 	}
+
 	match := request.PrevLogEntry
 	if n := len(request.Entries); n > 0 {
 		match = request.Entries[n-1].Index
 	}
 
+	// Record the match before waiting, so that a leader with a hung disk can transfer leadership.
+	c.recordMatch(id, request, match)
+	return c.log.waitSynced(match)
+}
+
+// recordMatch updates a follower's match index, and sends it the commit index if needed.
+func (c *commitNotifier) recordMatch(
+	id raft.ServerID, request *raft.AppendEntriesRequest, match uint64,
+) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	follower := c.followers[id]
@@ -299,11 +309,14 @@ func (c *commitNotifier) needsNotify(term uint64, follower *followerProgress) bo
 		// This commit index has already been sent.
 		return false
 	case follower.match < c.commit.Index:
-		// The follower lacks the entry. recordResponse notifies it once it has the entry.
+		// The follower lacks the entry. recordMatch notifies it once it has the entry.
 		return false
 	case !c.raft.is(raft.Leader):
 		// Raft has stepped down since it sent its last request.
 		return false
+	case c.log.unsyncedUpTo(follower.match) != nil:
+		// Raft is waiting for the follower's withheld response, for as long as the local disk takes.
+		return true
 	default:
 		// Skip the message if there are newer entries, because replicating or committing them
 		// delivers the commit index anyway.

@@ -178,7 +178,7 @@ func TestCommitNotifierSkips(t *testing.T) {
 			time.Sleep(2 * testElectionTimeout)
 		}},
 		"closed": {end: func(_ *memCluster, leader *memRaft) {
-			if err := leader.notifier.Close(); err != nil {
+			if err := leader.transport.notifier.Close(); err != nil {
 				t.Error(err)
 			}
 		}},
@@ -190,7 +190,7 @@ func TestCommitNotifierSkips(t *testing.T) {
 				}
 			}
 			leader.forgetSentCommits()
-			leader.notifier.onCommit(&raft.Log{
+			leader.transport.notifier.onCommit(&raft.Log{
 				Index: leader.LastIndex(), Term: leader.CurrentTerm(),
 			})
 			synctest.Wait()
@@ -210,7 +210,7 @@ func TestCommitNotifierSkips(t *testing.T) {
 					c.end(m, leader)
 				}
 				leader.forgetSentCommits()
-				leader.notifier.onCommit(&entry)
+				leader.transport.notifier.onCommit(&entry)
 				synctest.Wait()
 				if sent := m.requestsSince(leader, began); len(sent) != c.want*len(others) {
 					t.Errorf("got %d messages, want %d for each of %d followers: %+v",
@@ -223,9 +223,9 @@ func TestCommitNotifierSkips(t *testing.T) {
 
 // forgetSentCommits resets the commit indexes that the notifier has sent.
 func (r *memRaft) forgetSentCommits() {
-	r.notifier.mu.Lock()
-	defer r.notifier.mu.Unlock()
-	for _, f := range r.notifier.followers {
+	r.transport.notifier.mu.Lock()
+	defer r.transport.notifier.mu.Unlock()
+	for _, f := range r.transport.notifier.followers {
 		f.sentCommit = 0
 	}
 }
@@ -239,7 +239,7 @@ type passiveRaft struct {
 
 func openFollower(t *testing.T) *passiveRaft {
 	t.Helper()
-	m := openMemCluster(t, 3, longCommitTimeout)
+	m := startMemCluster(t, 3, longCommitTimeout, true)
 	for _, id := range []string{"n2", "n3"} {
 		if err := m.rafts[id].Shutdown().Error(); err != nil {
 			t.Fatal(err)
@@ -261,7 +261,7 @@ func requestFrom(id string, term uint64) raft.AppendEntriesRequest {
 func (f *passiveRaft) send(request raft.AppendEntriesRequest) *raft.AppendEntriesResponse {
 	f.t.Helper()
 	_, other := raft.NewInmemTransport("test")
-	other.Connect(raft.ServerAddress(f.id), f.notifier.Network.(*memTransport).InmemTransport)
+	other.Connect(raft.ServerAddress(f.id), f.network.InmemTransport)
 	response := &raft.AppendEntriesResponse{}
 	if err := other.AppendEntries(
 		raft.ServerID(f.id), raft.ServerAddress(f.id), &request, response,

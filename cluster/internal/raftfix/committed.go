@@ -30,8 +30,9 @@ type Ledger struct {
 	// Lost is called with an error that wraps ErrCommittedLost. It must stop the replica, which can
 	// no longer follow the leader.
 	Lost func(error)
-	// Failed is called if a received snapshot was stored but couldn't be installed. It must stop
-	// the replica, which handles no more requests until a restart installs the snapshot.
+	// Failed is called if a received snapshot was stored but couldn't be installed, or if a leader
+	// couldn't store entries that it has begun to replicate. It must stop the replica, because only
+	// a restart makes Raft's state match the disk again.
 	Failed func(error)
 	// MayVote reports whether this replica may vote for the given replica, or request its vote. If
 	// nil, voting is always allowed.

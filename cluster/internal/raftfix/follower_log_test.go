@@ -1,7 +1,6 @@
 package raftfix
 
 import (
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,19 +8,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// notedFollowers is a followerLog that records the latest match index of each follower.
-type notedFollowers struct{ matches sync.Map }
-
-func (f *notedFollowers) NoteReplicated(follower string, match, _ uint64) {
-	f.matches.Store(follower, match)
-}
-
 func TestLogTracksFollowerMatchIndex(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := openMemCluster(t, 3, testCommitTimeout)
 		defer m.close()
 		leader, others := m.leader()
-		noted := leader.notifier.log.(*notedFollowers)
+		noted := leader.disk
 		follower := others[0].id
 
 		m.apply(leader, "entry")
@@ -32,7 +24,8 @@ func TestLogTracksFollowerMatchIndex(t *testing.T) {
 
 		installing := &installingFollower{installed: make(chan struct{})}
 		close(installing.installed)
-		sender := &commitNotifier{Network: installing, raft: leader.notifier.raft, log: noted}
+		own := leader.transport.notifier
+		sender := &commitNotifier{Network: installing, raft: own.raft, log: own.log}
 		err := sender.InstallSnapshot(raft.ServerID(follower), "",
 			&raft.InstallSnapshotRequest{LastLogIndex: 99}, new(raft.InstallSnapshotResponse), nil)
 		if match, _ := noted.matches.Load(follower); match != uint64(99) || err != nil {

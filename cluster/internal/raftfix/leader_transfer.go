@@ -64,9 +64,9 @@ func (e *pendingEntry) Error() error {
 // To transfers leadership to another voter. It returns nil as soon as this replica is no longer the
 // leader, whoever wins the election.
 //
-// It also works if the local disk is slow or hung. An entry that isn't stored locally within the
-// election timeout hasn't been replicated, so the next leader doesn't need it. Its future fails
-// once the disk write returns, and the caller retries the entry's commands.
+// It also works if the local disk is slow or hung. Entries that are queued behind a sync haven't
+// been replicated, so the next leader doesn't need them. Their futures fail once the sync ends, and
+// the caller retries their commands.
 func (l *LeaderTransfer) To(target, address string) error {
 	if !l.running.CompareAndSwap(false, true) {
 		return raft.ErrLeadershipTransferInProgress
@@ -77,7 +77,7 @@ func (l *LeaderTransfer) To(target, address string) error {
 	}
 
 	// Wait for pending entries to complete. If they don't, because the local disk is hung, proceed
-	// as long as the target has every entry stored so far.
+	// as long as the target has every entry that Raft has begun to replicate.
 	id := raft.ServerID(target)
 	term := l.raft.CurrentTerm()
 	hasStored := func() bool {

@@ -23,7 +23,7 @@ import (
 type requestFilter struct {
 	Network
 	raft      *raftRef
-	logs      Log
+	logs      *overlappingLog
 	ledger    Ledger
 	snapshots *receivedSnapshots // Raft's snapshot store
 
@@ -243,7 +243,8 @@ func (f *requestFilter) covered(snapshot *raft.InstallSnapshotRequest) (bool, er
 	var entry raft.Log
 	err := f.logs.GetLog(snapshot.LastLogIndex, &entry)
 	if err == nil && entry.Term == snapshot.LastLogTerm {
-		return true, nil
+		// The response acknowledges the entry, which a former leader may still be syncing.
+		return true, f.logs.waitSynced(entry.Index)
 	}
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
 		return false, err

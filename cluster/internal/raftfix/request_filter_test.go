@@ -152,7 +152,10 @@ func (s *truncatingStore) List() ([]*raft.SnapshotMeta, error) {
 // snapshot truncates the log concurrently.
 func TestInstallSnapshotDuringLocalSnapshot(t *testing.T) {
 	c := &truncatingStore{}
-	l := &requestFilter{logs: c, snapshots: &receivedSnapshots{SnapshotStore: c}}
+	l := &requestFilter{
+		logs:      &overlappingLog{Log: c},
+		snapshots: &receivedSnapshots{SnapshotStore: c},
+	}
 	for _, when := range []string{"between the two reads", "before both reads"} {
 		held, err := l.covered(&raft.InstallSnapshotRequest{LastLogIndex: 282, LastLogTerm: 2})
 		if err != nil || !held {

@@ -23,6 +23,8 @@ func newMemLog(sync time.Duration) *memLog {
 	return &memLog{InmemStore: raft.NewInmemStore(), sync: sync, disk: make(chan struct{}, 1)}
 }
 
+func (*memLog) IsMonotonic() bool { return false }
+
 func (*memLog) SetPhantomEntry(uint64) {}
 
 func (*memLog) NoteReplicated(string, uint64, uint64) {}

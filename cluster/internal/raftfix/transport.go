@@ -23,6 +23,7 @@ type Network interface {
 // Log stores Raft's log, its term and its vote.
 type Log interface {
 	raft.LogStore
+	raft.MonotonicLogStore
 	raft.StableStore
 	// SetPhantomEntry makes GetLog return a fake entry with term 0 if the given index is missing.
 	// An index of 0 turns this off.
@@ -32,18 +33,14 @@ type Log interface {
 	RunInTerm(term uint64, f func() bool) bool
 	// SyncTime returns the disk's current sync latency.
 	SyncTime() time.Duration
-	followerLog
-}
-
-// followerLog retains the entries that lagging followers need, which Raft would otherwise truncate.
-type followerLog interface {
-	// NoteReplicated is called when a follower has stored the entries up to match.
+	// NoteReplicated is called when a follower has stored the entries up to match. The log retains
+	// the entries that a lagging follower needs, which Raft would otherwise truncate.
 	NoteReplicated(follower string, match, committed uint64)
 }
 
 // Transport is a Raft transport that combines all workarounds. Its layers, from Raft down to the
 // network, are requestFilter (for incoming requests), electionBackoff, replicationBackoff and
-// commitNotifier, which also applies the requestSizer.
+// commitNotifier, which also applies the requestSizer. They share an overlappingLog with Raft.
 type Transport struct {
 	*requestFilter
 	notifier  *commitNotifier
@@ -52,8 +49,9 @@ type Transport struct {
 }
 
 // New returns a Transport that uses the given stores. Call Close after Raft has shut down.
-func New(network Network, log Log, snapshots raft.SnapshotStore, ledger Ledger) *Transport {
+func New(network Network, disk Log, snapshots raft.SnapshotStore, ledger Ledger) *Transport {
 	own := &raftRef{}
+	log := &overlappingLog{Log: disk, raft: own, failed: ledger.Failed}
 	notifier := &commitNotifier{
 		Network: network,
 		raft:    own,
@@ -94,6 +92,13 @@ func (t *Transport) NewRaft(config *raft.Config, machine raft.BatchingFSM) (*raf
 	t.raft.Store(r)
 	t.elections.start(r)
 	return r, nil
+}
+
+// Close implements raft.WithClose. Nothing writes to the log after it has returned.
+func (t *Transport) Close() error {
+	err := t.requestFilter.Close()
+	_ = t.logs.waitAllSynced() // a failure was reported to the Ledger
+	return err
 }
 
 // SetTrailingLogs sets how many entries Raft keeps after a snapshot.
@@ -231,7 +236,11 @@ func (p *pipeline) forward() {
 		case answer := <-p.AppendPipeline.Consumer():
 			request, response := answer.Request(), answer.Response()
 			p.notifier.adaptWindow(p.id, request, response.Success, time.Since(answer.Start()))
-			p.notifier.recordResponse(p.id, request, response)
+			if p.notifier.handleResponse(p.id, request, response) != nil {
+				_ = p.Close() // makes Raft's next request fail
+				return
+			}
+
 			select {
 			case p.responses <- answer:
 			case <-p.closed:

@@ -12,8 +12,8 @@ import (
 const (
 	Queue     = "queue"     // waiting for the previous log entry or forwarded call
 	Forward   = "forward"   // the RPC to the leader, including the leader's steps
-	SyncLog   = "sync log"  // the leader's disk stores the log entry
-	Replicate = "replicate" // a quorum stores the log entry
+	SyncLog   = "sync log"  // the leader's disk stores the log entry, while it is replicated
+	Replicate = "replicate" // the remaining wait until a quorum has stored the log entry
 	Apply     = "apply"     // the leader applies the log entry
 )
 
