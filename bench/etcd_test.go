@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -20,9 +21,18 @@ import (
 
 // BenchmarkEtcdWrites compares writing consents for new ids through the Go SDK with puts through
 // the etcd client. Each iteration runs one round per system.
-func BenchmarkEtcdWrites(b *testing.B) {
-	etcd := startEtcdCluster(b)
-	ours := startConsentdCluster(b)
+func BenchmarkEtcdWrites(b *testing.B) { compareWrites(b, localDisk) }
+
+// BenchmarkEtcdWritesOnSlowDisks is like BenchmarkEtcdWrites, but each sync of either system takes
+// 3 ms longer, as on a network disk.
+func BenchmarkEtcdWritesOnSlowDisks(b *testing.B) {
+	compareWrites(b, disk{syncDelay: 3 * time.Millisecond})
+}
+
+func compareWrites(b *testing.B, d disk) {
+	b.Helper()
+	etcd := startEtcdCluster(b, d)
+	ours := startConsentdCluster(b, d)
 	for _, load := range []struct{ writers, calls int }{{1, 100}, {64, 1000}} {
 		b.Run(fmt.Sprintf("writers=%d", load.writers), func(b *testing.B) {
 			startWriter(b).compare("etcd", load.calls,
@@ -40,9 +50,9 @@ func BenchmarkEtcdFailover(b *testing.B) {
 		prefix, way string
 		cluster     raftCluster
 	}{
-		{"etcd-", "put-failover", startEtcdCluster(b)},
-		{"etcd-250ms-", "put-failover", startEtcdCluster(b, tuned...)},
-		{"", "grant", startConsentdCluster(b)},
+		{"etcd-", "put-failover", startEtcdCluster(b, localDisk)},
+		{"etcd-250ms-", "put-failover", startEtcdCluster(b, localDisk, tuned...)},
+		{"", "grant", startConsentdCluster(b, localDisk)},
 	}
 
 	d := startWriter(b)
@@ -93,6 +103,35 @@ func writeCall(way string, c raftCluster, writers int) driverCall {
 	return driverCall{Way: way, URL: url, Callers: writers, NewEvery: 1, isWrite: true}
 }
 
+// disk is the storage of a cluster's members.
+type disk struct {
+	syncDelay time.Duration // added to each sync
+}
+
+var localDisk = disk{}
+
+// attach makes a process use the disk from its next start.
+func (d disk) attach(b *testing.B, p *localserver.Process) {
+	b.Helper()
+	if d.syncDelay == 0 {
+		return
+	}
+	if _, err := exec.LookPath("strace"); err != nil {
+		b.Skip("strace isn't installed: apt-get install strace")
+	}
+
+	// With --daemonize, the server remains the child process, so that Kill reaches it. With
+	// --seccomp-bpf, its other system calls run at full speed.
+	const syncs = "fsync,fdatasync"
+	p.Args = append([]string{
+		"--daemonize", "--follow-forks", "--seccomp-bpf", "--output=" + os.DevNull,
+		"--trace=" + syncs,
+		fmt.Sprintf("--inject=%s:delay_exit=%d", syncs, d.syncDelay.Microseconds()),
+		p.Program,
+	}, p.Args...)
+	p.Program = "strace"
+}
+
 // raftCluster is a cluster of three processes.
 type raftCluster interface {
 	addresses() []string
@@ -102,9 +141,14 @@ type raftCluster interface {
 
 type consentdCluster []*process
 
-func startConsentdCluster(b *testing.B) consentdCluster {
+func startConsentdCluster(b *testing.B, d disk) consentdCluster {
 	b.Helper()
-	all := startProcesses(b, 3)
+	all := newProcesses(b, 3)
+	for _, p := range all {
+		d.attach(b, p.Process)
+	}
+
+	startShop(all)
 	awaitHealthy(b, all)
 	return all
 }
@@ -125,7 +169,7 @@ type etcdCluster struct {
 	urls    []string
 }
 
-func startEtcdCluster(b *testing.B, flags ...string) (c etcdCluster) {
+func startEtcdCluster(b *testing.B, d disk, flags ...string) (c etcdCluster) {
 	b.Helper()
 	if testing.Short() {
 		b.Skip("skipping in short mode: starts clusters")
@@ -148,6 +192,7 @@ func startEtcdCluster(b *testing.B, flags ...string) (c etcdCluster) {
 
 	for _, m := range c.members {
 		m.Args = append(append(m.Args, flags...), "--initial-cluster", strings.Join(peers, ","))
+		d.attach(b, m)
 		if err := m.Start(); err != nil {
 			b.Fatal(err)
 		}

@@ -44,14 +44,19 @@ type process struct {
 func startProcesses(tb testing.TB, size int) []*process {
 	tb.Helper()
 	all := newProcesses(tb, size)
+	startShop(all)
+	return all
+}
+
+// startShop starts the replicas of a cluster, and applies the example shop's policy.
+func startShop(all []*process) {
 	startAll(all)
 
 	policy, err := os.ReadFile("../examples/shop/policy.yaml")
 	if err != nil {
-		tb.Fatal(err)
+		all[0].tb.Fatal(err)
 	}
 	applyPolicy(all, string(policy))
-	return all
 }
 
 // newProcesses configures the replicas of startProcesses.
