@@ -272,6 +272,36 @@ func TestUnsyncedEntryIsNotConfirmed(t *testing.T) {
 	}
 }
 
+// During a sync, reads of the log include the entry, and writes wait for it.
+func TestLogDuringASync(t *testing.T) {
+	testOverlap(t, 3, func(t *testing.T, o overlapTest) {
+		hung := o.leader.disk.hang()
+		o.leader.Apply([]byte("second"), 0)
+		synctest.Wait()
+
+		log := o.leader.transport.logs
+		if got, err := log.LastIndex(); got != o.leader.LastIndex() || err != nil {
+			t.Errorf("LastIndex() = %d, %v, want %d", got, err, o.leader.LastIndex())
+		}
+
+		writes := map[string]func() error{
+			"DeleteRange": func() error { return log.DeleteRange(1, 1) },
+			"Set":         func() error { return log.Set([]byte("key"), nil) },
+			"SetUint64":   func() error { return log.SetUint64([]byte("number"), 1) },
+		}
+		for name, write := range writes {
+			go func() {
+				if err := write(); err != nil || o.leader.lastOnDisk() != o.leader.LastIndex() {
+					t.Errorf("%s() = %v, want it to succeed after the sync", name, err)
+				}
+			}()
+		}
+		synctest.Wait()
+		close(hung)
+		synctest.Wait()
+	})
+}
+
 // A leader that becomes the sole voter needs no acknowledgment to commit, so it must have synced
 // both the change and the entries before it.
 func TestVotersChangeDuringASync(t *testing.T) {
@@ -285,7 +315,8 @@ func TestVotersChangeDuringASync(t *testing.T) {
 
 		for range 3 {
 			time.Sleep(time.Second)
-			if committed, synced := o.leader.CommitIndex(), o.leader.lastOnDisk(); committed > synced {
+			committed, synced := o.leader.CommitIndex(), o.leader.lastOnDisk()
+			if committed > synced {
 				t.Errorf("CommitIndex() = %d, want at most the synced index %d", committed, synced)
 			}
 			hung <- nil
