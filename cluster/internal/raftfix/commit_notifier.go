@@ -315,7 +315,7 @@ func (c *commitNotifier) needsNotify(term uint64, follower *followerProgress) bo
 		// Raft has stepped down since it sent its last request.
 		return false
 	case c.log.unsyncedUpTo(follower.match) != nil:
-		// Raft is waiting for the follower's withheld response, for as long as the local disk takes.
+		// The follower's response is withheld, so Raft's next request may wait for a hung disk.
 		return true
 	default:
 		// Skip the message if there are newer entries, because replicating or committing them
