@@ -21,7 +21,7 @@ type overlapTest struct {
 
 // testOverlap runs a test with each of Raft's two ways to replicate, in virtual time. Followers
 // learn of commits only from the commitNotifier and from later entries.
-func testOverlap(t *testing.T, voters int, test func(*testing.T, overlapTest)) {
+func testOverlap(t *testing.T, voters int, test func(overlapTest)) {
 	t.Helper()
 	for name, pipelines := range map[string]bool{"single requests": false, "pipeline": true} {
 		t.Run(name, func(t *testing.T) {
@@ -33,7 +33,7 @@ func testOverlap(t *testing.T, voters int, test func(*testing.T, overlapTest)) {
 				leader, followers := m.leader()
 				m.apply(leader, "first")
 				time.Sleep(time.Second)
-				test(t, overlapTest{m, leader, followers})
+				test(overlapTest{m, leader, followers})
 			})
 		})
 	}
@@ -80,7 +80,7 @@ func TestWriteWaitsForTheSlowerSync(t *testing.T) {
 		{"sole voter", 1, slow, 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			testOverlap(t, tt.voters, func(t *testing.T, o overlapTest) {
+			testOverlap(t, tt.voters, func(o overlapTest) {
 				o.leader.disk.sync.Store(int64(tt.leader))
 				for _, r := range o.followers {
 					r.disk.sync.Store(int64(tt.follower))
@@ -89,10 +89,10 @@ func TestWriteWaitsForTheSlowerSync(t *testing.T) {
 				began := time.Now()
 				write := o.leader.Apply([]byte("second"), 0)
 				time.Sleep(slow - time.Millisecond)
-				wantApplied(t, o.all(), "first")
+				wantApplied(o.t, o.all(), "first")
 
 				if err := write.Error(); err != nil || time.Since(began) != slow {
-					t.Errorf("Apply() = %v after %s, want nil after %s",
+					o.t.Errorf("Apply() = %v after %s, want nil after %s",
 						err, time.Since(began), slow)
 				}
 			})
@@ -102,46 +102,45 @@ func TestWriteWaitsForTheSlowerSync(t *testing.T) {
 
 // A follower acknowledges only entries that it has synced, even if the leader's disk is faster.
 func TestFollowersSyncFirst(t *testing.T) {
-	testOverlap(t, 3, func(t *testing.T, o overlapTest) {
-		for _, r := range o.followers {
-			defer close(r.disk.hang())
-		}
+	testOverlap(t, 3, func(o overlapTest) {
+		defer close(o.followers[0].disk.hang())
+		defer close(o.followers[1].disk.hang())
 
 		o.leader.Apply([]byte("second"), 0)
 		synctest.Wait()
-		wantApplied(t, o.all(), "first")
+		wantApplied(o.t, o.all(), "first")
 	})
 }
 
 // While the leader's sync hangs, its entry is replicated but not committed.
 func TestLeaderSyncHangs(t *testing.T) {
-	testOverlap(t, 3, func(t *testing.T, o overlapTest) {
+	testOverlap(t, 3, func(o overlapTest) {
 		hung := o.leader.disk.hang()
 		second := outcomeOf(o.leader.Apply([]byte("second"), 0))
 		synctest.Wait()
 		third := outcomeOf(o.leader.Apply([]byte("third"), 0))
 
 		time.Sleep(time.Minute)
-		wantApplied(t, o.all(), "first")
+		wantApplied(o.t, o.all(), "first")
 		for _, r := range o.followers {
 			if got, want := r.lastOnDisk(), o.leader.lastOnDisk()+1; got != want {
-				t.Errorf("the log of %s ends at %d, want %d", r.id, got, want)
+				o.t.Errorf("the log of %s ends at %d, want %d", r.id, got, want)
 			}
 		}
 
 		close(hung)
 		if err := errors.Join(<-second, <-third); err != nil {
-			t.Errorf("Apply() after the disk has recovered = %v, want nil", err)
+			o.t.Errorf("Apply() after the disk has recovered = %v, want nil", err)
 		}
 		synctest.Wait()
-		wantApplied(t, o.all(), "first", "second", "third")
+		wantApplied(o.t, o.all(), "first", "second", "third")
 	})
 }
 
 // Followers learn of a commit even if the leader's next sync hangs. Otherwise their freshness
 // proofs would wait for the leader's disk.
 func TestCommitIsSentWhileTheNextSyncHangs(t *testing.T) {
-	testOverlap(t, 3, func(t *testing.T, o overlapTest) {
+	testOverlap(t, 3, func(o overlapTest) {
 		// The followers' disks delay the commit until Raft has begun to sync the next entry.
 		for _, r := range o.followers {
 			r.disk.sync.Store(int64(10 * time.Millisecond))
@@ -156,13 +155,13 @@ func TestCommitIsSentWhileTheNextSyncHangs(t *testing.T) {
 		o.leader.Apply([]byte("third"), 0)
 
 		time.Sleep(time.Second)
-		wantApplied(t, o.all(), "first", "second")
+		wantApplied(o.t, o.all(), "first", "second")
 	})
 }
 
 // After a failed sync, the leader reports a fatal error, and commits nothing more.
 func TestLeaderSyncFails(t *testing.T) {
-	testOverlap(t, 3, func(t *testing.T, o overlapTest) {
+	testOverlap(t, 3, func(o overlapTest) {
 		hung := o.leader.disk.hang()
 		second := outcomeOf(o.leader.Apply([]byte("second"), 0))
 		synctest.Wait() // the followers' acknowledgments are waiting
@@ -170,21 +169,21 @@ func TestLeaderSyncFails(t *testing.T) {
 		close(hung) // a later sync would succeed
 
 		time.Sleep(time.Minute)
-		wantApplied(t, o.all(), "first")
+		wantApplied(o.t, o.all(), "first")
 		if got := o.leader.failure.Load(); got == nil || !errors.Is(*got, syscall.EIO) {
-			t.Errorf("Ledger.Failed got %v, want EIO", got)
+			o.t.Errorf("Ledger.Failed got %v, want EIO", got)
 		}
 
 		// The next entry would leave a gap in the log.
 		last := o.leader.lastOnDisk()
 		if err := o.leader.Apply([]byte("third"), 0).Error(); !errors.Is(err, syscall.EIO) {
-			t.Errorf("Apply() after the failure = %v, want EIO", err)
+			o.t.Errorf("Apply() after the failure = %v, want EIO", err)
 		}
 		if err := <-second; !errors.Is(err, raft.ErrLeadershipLost) {
-			t.Errorf("Apply() with the failed sync = %v, want ErrLeadershipLost", err)
+			o.t.Errorf("Apply() with the failed sync = %v, want ErrLeadershipLost", err)
 		}
 		if got := o.leader.lastOnDisk(); got != last {
-			t.Errorf("the log ends at %d after the failure, want %d", got, last)
+			o.t.Errorf("the log ends at %d after the failure, want %d", got, last)
 		}
 
 		o.leader.Shutdown() // Raft panics if it can't store the term of the next election
@@ -247,7 +246,7 @@ func TestUnsyncedEntryIsNotConfirmed(t *testing.T) {
 		"snapshot": func(index, term uint64) any { return installRequest(index, term, term+1, 0) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			testOverlap(t, 3, func(t *testing.T, o overlapTest) {
+			testOverlap(t, 3, func(o overlapTest) {
 				hung := o.leader.disk.hang()
 				o.leader.Apply([]byte("second"), 0)
 				synctest.Wait()
@@ -260,12 +259,12 @@ func TestUnsyncedEntryIsNotConfirmed(t *testing.T) {
 				})
 				synctest.Wait()
 				if len(responses) > 0 {
-					t.Error("got a response during the sync, want none")
+					o.t.Error("got a response during the sync, want none")
 				}
 
 				close(hung)
 				if response := <-responses; response.Error != nil {
-					t.Errorf("response after the sync = %v, want no error", response.Error)
+					o.t.Errorf("response after the sync = %v, want no error", response.Error)
 				}
 			})
 		})
@@ -274,14 +273,14 @@ func TestUnsyncedEntryIsNotConfirmed(t *testing.T) {
 
 // During a sync, reads of the log include the entry, and writes wait for it.
 func TestLogDuringASync(t *testing.T) {
-	testOverlap(t, 3, func(t *testing.T, o overlapTest) {
+	testOverlap(t, 3, func(o overlapTest) {
 		hung := o.leader.disk.hang()
 		o.leader.Apply([]byte("second"), 0)
 		synctest.Wait()
 
 		log := o.leader.transport.logs
 		if got, err := log.LastIndex(); got != o.leader.LastIndex() || err != nil {
-			t.Errorf("LastIndex() = %d, %v, want %d", got, err, o.leader.LastIndex())
+			o.t.Errorf("LastIndex() = %d, %v, want %d", got, err, o.leader.LastIndex())
 		}
 
 		writes := map[string]func() error{
@@ -292,7 +291,7 @@ func TestLogDuringASync(t *testing.T) {
 		for name, write := range writes {
 			go func() {
 				if err := write(); err != nil || o.leader.lastOnDisk() != o.leader.LastIndex() {
-					t.Errorf("%s() = %v, want it to succeed after the sync", name, err)
+					o.t.Errorf("%s() = %v, want it to succeed after the sync", name, err)
 				}
 			}()
 		}
@@ -305,7 +304,7 @@ func TestLogDuringASync(t *testing.T) {
 // A leader that becomes the sole voter needs no acknowledgment to commit, so it must have synced
 // both the change and the entries before it.
 func TestVotersChangeDuringASync(t *testing.T) {
-	testOverlap(t, 2, func(t *testing.T, o overlapTest) {
+	testOverlap(t, 2, func(o overlapTest) {
 		hung := o.leader.disk.hang()
 		defer close(hung)
 		o.leader.Apply([]byte("second"), 0)
@@ -317,7 +316,7 @@ func TestVotersChangeDuringASync(t *testing.T) {
 			time.Sleep(time.Second)
 			committed, synced := o.leader.CommitIndex(), o.leader.lastOnDisk()
 			if committed > synced {
-				t.Errorf("CommitIndex() = %d, want at most the synced index %d", committed, synced)
+				o.t.Errorf("CommitIndex() = %d, want at most the synced %d", committed, synced)
 			}
 			hung <- nil
 		}
@@ -326,11 +325,11 @@ func TestVotersChangeDuringASync(t *testing.T) {
 
 // The log may be closed after Raft's shutdown, so the shutdown waits for the sync.
 func TestShutdownWaitsForTheSync(t *testing.T) {
-	testOverlap(t, 3, func(t *testing.T, o overlapTest) {
+	testOverlap(t, 3, func(o overlapTest) {
 		// Without followers, no acknowledgment waits for the sync.
 		for _, r := range o.followers {
 			if err := r.Shutdown().Error(); err != nil {
-				t.Fatal(err)
+				o.t.Fatal(err)
 			}
 		}
 		hung := o.leader.disk.hang()
@@ -340,11 +339,11 @@ func TestShutdownWaitsForTheSync(t *testing.T) {
 		shutdown := outcomeOf(o.leader.Shutdown())
 		time.Sleep(time.Minute)
 		if len(shutdown) > 0 {
-			t.Error("Shutdown() ended during the sync, want it to wait")
+			o.t.Error("Shutdown() ended during the sync, want it to wait")
 		}
 		close(hung)
 		if err := <-shutdown; err != nil {
-			t.Errorf("Shutdown() = %v, want nil", err)
+			o.t.Errorf("Shutdown() = %v, want nil", err)
 		}
 	})
 }
