@@ -2,6 +2,7 @@ package store
 
 import (
 	"fmt"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -74,4 +75,34 @@ func cpuTime(b *testing.B) time.Duration {
 		b.Fatal(err)
 	}
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+}
+
+// BenchmarkResentSync measures a write that resends three old events of a history with one form per
+// hour, of which every fourth is a refusal. The shortest history is the baseline.
+func BenchmarkResentSync(b *testing.B) {
+	for _, n := range []int{20, 200, 2000} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			f := newFeeder(b, openStore(b, Options{Dir: b.TempDir()}))
+			f.mustPutPolicy(shopPolicy(b, 1), "")
+
+			const hour = 60 * 60 * 1000
+			events := make([]event.Event, n)
+			for i := range events {
+				at := f.stamp - consent.Time(n-i)*hour + 1
+				events[i] = eventAt(event.Refused, at, "newsletter/email")
+				if i%4 != 3 {
+					events[i].Kind, events[i].Unique = event.Granted, true
+					events[i].Evidence.Reference = fmt.Sprint("forms/", i)
+				}
+			}
+			for part := range slices.Chunk(events, 100) {
+				f.apply(f.command(nthKey(1), part...))
+			}
+
+			for b.Loop() {
+				f.apply(f.command(nthKey(1), events[13:16]...))
+				f.log[len(f.log)-1] = nil
+			}
+		})
+	}
 }
