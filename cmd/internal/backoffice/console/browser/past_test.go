@@ -138,7 +138,7 @@ func TestLetter(t *testing.T) {
 			}
 		}
 		b.mustSay("Was wir über Sie gespeichert haben", anna, "customer-1001", "unser Versanddienst",
-			"Sie hatten sich am 21. Januar 2019")
+			"Das war nicht erlaubt. Sie haben widerrufen", "(21. Januar 2019")
 	})
 }
 

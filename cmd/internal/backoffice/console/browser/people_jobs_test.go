@@ -39,7 +39,7 @@ var peopleJobs = []struct {
 		b.inspect("person-customer")
 		b.goBy("Was that allowed, and why?")
 		b.openLetter(id, "English", "File for an authority")
-		b.mustSay("Only for similar goods: the person is an existing customer", "Sec. 7(3) UWG",
+		b.mustSay("Only for similar goods.", "rules for existing customers", "Sec. 7(3) UWG",
 			"Address from a sale\tyes", "Told how to object\tyes", "Last purchase\t2 March 2026")
 	}},
 	{"stop.everything", func(b *tab, s *shop, id string) {
