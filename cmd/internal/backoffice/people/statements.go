@@ -51,8 +51,7 @@ func (w *Renderer) statements(v *PastDecision) (list []string) {
 // isPast reports whether the decision is about an earlier time, and not about the present.
 func (v *PastDecision) isPast() bool { return v.use != span{} }
 
-// statement describes an event in one sentence with its date, such as "You opted out of everything
-// (1 December 2026, 10:00)."
+// statement describes an event in one sentence, with its date in parentheses.
 func (w *Renderer) statement(e *entry, permission string) string {
 	circumstances := w.eventTime(e.moment())
 	if e.isElsewhere() {
