@@ -49,7 +49,8 @@ var drivers = map[string][]string{
 func BenchmarkListCost(b *testing.B) {
 	replica := startHTTPReplica(b)
 	for _, test := range []struct{ language, way string }{
-		{"python", "segment"}, {"python", "reasons"}, {"node", "segment"},
+		{"python", "filter"}, {"python", "segment"}, {"python", "reasons"},
+		{"node", "filter"}, {"node", "segment"},
 	} {
 		for _, scheme := range []string{"http", "https"} {
 			b.Run(test.language+"/"+test.way+"/"+scheme, func(b *testing.B) {
@@ -138,8 +139,10 @@ type driverCall struct {
 	NewEvery int `json:"new_every"`
 	// NewPercent makes the Go driver replace the id with a new UUID in this share of the calls.
 	NewPercent int `json:"new_percent,omitempty"`
-	// TokenFile makes the Go SDK use TLS and a token.
+	// TokenFile makes the client send a token. The Go SDK then uses TLS too.
 	TokenFile string `json:"token_file,omitempty"`
+	// BidFile has the bid requests for the Java and Node drivers: see writeBids.
+	BidFile string `json:"bid_file,omitempty"`
 
 	isWrite bool
 }

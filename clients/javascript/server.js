@@ -195,13 +195,13 @@ class Server {
   // Returns the response, or throws after the timeout.
   exchange(path, body, milliseconds, isWrite, signal, mayStream) {
     if (this.isUnavailable) this.#reconnectIfDue();
-    if (mayStream) return this.#checks.check(body, milliseconds, signal);
+    if (mayStream) return this.#checks.check(path, body, milliseconds, signal);
     return this.#request(path, body, milliseconds, isWrite, signal);
   }
 
   /** @type {import('./stream.js').Endpoint['checkOnce']} */
-  checkOnce(body, milliseconds, signal) {
-    return this.#request('/v1/check', body, milliseconds, false, signal);
+  checkOnce(path, body, milliseconds, signal) {
+    return this.#request(path, body, milliseconds, false, signal);
   }
 
   /** @type {import('./stream.js').Endpoint['openStream']} */

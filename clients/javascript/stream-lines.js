@@ -66,6 +66,16 @@ function isDecodable({ subject, permissions, also_known_as, signals, similar_goo
     isListOf(isInt32, gpp_sid ?? []) && isListOf(isUint32, vendors ?? []);
 }
 
+/**
+ * Is like isDecodable, for a list.
+ * @param {Record<string, any>} segment a Segment
+ * @param {unknown[]} ids
+ */
+function isDecodableList({ permission, similar_goods, tenant }, ids) {
+  return isText(permission) && typeof similar_goods === 'boolean' && isText(tenant) &&
+    isListOf(isText, ids);
+}
+
 /** @param {unknown} value An id may be an object, such as a MongoDB ObjectId. */
 function isText(value) {
   const text = typeof value === 'object' ? JSON.parse(JSON.stringify(value) ?? 'null') : value;
@@ -115,6 +125,15 @@ function encodeTexts(texts) {
 function encode(value) {
   const isPlain = typeof value === 'string' && !needsEscape.test(value);
   return isPlain ? `"${value}"` : JSON.stringify(value);
+}
+
+/**
+ * Joins the two lines of a request to /v1/segments into a CandidateList.
+ * @param {string} lines
+ * @param {number} milliseconds the timeout
+ */
+function encodeList(lines, milliseconds) {
+  return lines.replace('}\n{', `,"timeout_ms":${Math.max(1, Math.ceil(milliseconds))},`);
 }
 
 /** Splits chunks of text into lines. */
@@ -240,12 +259,14 @@ function parseList(text) { return text === '[]' ? [] : JSON.parse(text); }
 const httpStatuses = { 4: 504, 7: 403, 8: 429, 14: 503, 16: 401 };
 
 /**
- * Returns an answer on a stream as the response that /v1/check would give.
- * @param {{check?: object, status?: {code: number, details: {reason?: string}[]}}} answer
+ * Returns an answer on a stream as the response to a single request.
+ * @param {{check?: object, list?: object,
+ *   status?: {code: number, details: {reason?: string}[]}}} answer
  * @returns {Response}
  */
-function responseOf({ check, status }) {
+function responseOf({ check, list, status }) {
   if (Array.isArray(check?.results) && !status) return { status: 200, message: check };
+  if (list && !status) return { status: 200, message: list };
 
   const isBusy = status.code === 14 || status.details.some(({ reason }) => reason === 'OVERLOADED');
   return {
@@ -255,4 +276,6 @@ function responseOf({ check, status }) {
   };
 }
 
-module.exports = { LineDecoder, UsualLine, encodeCheck, isDecodable, parseAnswers };
+module.exports = {
+  LineDecoder, UsualLine, encodeCheck, encodeList, isDecodable, isDecodableList, parseAnswers,
+};

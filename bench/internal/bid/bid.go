@@ -128,8 +128,11 @@ func personalize(tcString, digits string) string {
 	return tcString[:offset] + digits + tcString[offset+len(digits):]
 }
 
+// Allowed returns the bidders that a visitor accepts.
+func (v *Visitors) Allowed(acceptsAll bool) []uint32 { return v.choice(acceptsAll).allowed }
+
 // IsRight reports whether an answer allows exactly the bidders that the visitor accepts.
 func (v *Visitors) IsRight(answer client.Answer, acceptsAll bool) bool {
 	return answer.Allowed == acceptsAll && answer.AllowedVendors != nil &&
-		slices.Equal(*answer.AllowedVendors, v.choice(acceptsAll).allowed)
+		slices.Equal(*answer.AllowedVendors, v.Allowed(acceptsAll))
 }

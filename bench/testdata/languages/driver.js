@@ -8,11 +8,21 @@ const { Consentd } = require('../../../clients/javascript/consentd.js');
 const [idsFile, permission, ca] = process.argv.slice(2);
 const ids = readFileSync(idsFile, 'ascii').trim().split('\n');
 const list = 100; // ids
+/** @type {ReturnType<typeof readBids>} */
+let bids;
 
 // A call takes the index of its first id, and returns the number of allowed ids.
 const calls = {
   check: (client, at) => client.allowed(ids[at], permission),
   redis: async (client, at) => await client.get(ids[at]) === '1',
+  filter: async (client, at) => (await client.filter(permission, ids.slice(at, at + list))).length,
+  async bid(client, at) {
+    const { alias, tcString, allowedBidders } = bids.requests[at];
+    const question = { alsoKnownAs: alias, signals: { tc_string: tcString, vendors: bids.bidders } };
+    const allowed = await client.allowedVendors(ids[at], permission, question);
+    if (allowed.length !== allowedBidders) throw new Error(`wrong bidders: ${allowed}`);
+    return allowed.length === bids.bidders.length;
+  },
   async segment(client, at) {
     const allowed = [];
     for await (const id of client.segment(permission, ids.slice(at, at + list))) allowed.push(id);
@@ -20,9 +30,23 @@ const calls = {
   },
 };
 
-function connect(way, url) {
-  if (way === 'redis') return new (require('ioredis'))(url); // only this mode needs ioredis
-  return new Consentd(url, { ca, onError(error) { throw error; } });
+/** @param {string} path a bid file */
+function readBids(path) {
+  const [bidders, ...lines] = readFileSync(path, 'ascii').trim().split('\n');
+  const requests = lines.map((line) => {
+    const [alias, tcString, allowedBidders] = line.split(' ');
+    return { alias, tcString, allowedBidders: Number(allowedBidders) };
+  });
+  return { bidders: bidders.split(' ').map(Number), requests };
+}
+
+/** @param {{way: string, url: string, token_file?: string}} turn */
+function connect({ way, url, token_file: tokenFile }) {
+  if (way === 'redis') { // only this mode needs ioredis
+    const tls = url.startsWith('rediss:') ? { ca: readFileSync(ca) } : undefined;
+    return new (require('ioredis'))(url, { tls });
+  }
+  return new Consentd(url, { ca, tokenFile, onError(error) { throw error; } });
 }
 
 const nanosecondsSince = (began) => Math.round(1e6 * (performance.now() - began));
@@ -30,8 +54,10 @@ const nanosecondsSince = (began) => Math.round(1e6 * (performance.now() - began)
 async function main() {
   const clients = {};
   for await (const line of createInterface({ input: process.stdin })) {
-    const { way, url, positions, callers = 1 } = JSON.parse(line);
-    clients[url] ??= connect(way, url);
+    const turn = JSON.parse(line);
+    const { way, url, positions, callers = 1 } = turn;
+    clients[url] ??= connect(turn);
+    if (way === 'bid') bids ??= readBids(turn.bid_file);
 
     let allowed = 0;
     const nanoseconds = [];

@@ -57,7 +57,7 @@ type PermissionServiceClient interface {
 	CheckSegment(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[CheckSegmentRequest, CheckSegmentResponse], error)
 	// StreamCheck multiplexes many checks over one stream. Responses carry the correlation id of
 	// their request, and may arrive out of order. A message costs more than a check, so send pending
-	// checks together in one message.
+	// checks together in one message. The stream also carries candidate lists.
 	StreamCheck(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StreamCheckRequest, StreamCheckResponse], error)
 	// Explain returns each evaluated condition with its outcome, and the remedies for a denial. The
 	// request can include hypothetical events.
@@ -183,7 +183,7 @@ type PermissionServiceServer interface {
 	CheckSegment(grpc.BidiStreamingServer[CheckSegmentRequest, CheckSegmentResponse]) error
 	// StreamCheck multiplexes many checks over one stream. Responses carry the correlation id of
 	// their request, and may arrive out of order. A message costs more than a check, so send pending
-	// checks together in one message.
+	// checks together in one message. The stream also carries candidate lists.
 	StreamCheck(grpc.BidiStreamingServer[StreamCheckRequest, StreamCheckResponse]) error
 	// Explain returns each evaluated condition with its outcome, and the remedies for a denial. The
 	// request can include hypothetical events.

@@ -216,7 +216,7 @@ func requestsIn(message any) (requests int, areChecks bool) {
 	case *wire.Question:
 		return 1, true
 	case *wire.Questions:
-		return len(message.List), true
+		return message.Checks(), true
 	case *wire.BatchQuestions:
 		return len(message.List), true
 	case *consentv1.CompareRequest:

@@ -15,7 +15,7 @@ func checksIn(request any) int {
 	case *wire.Question:
 		return 1
 	case *wire.Questions:
-		return len(r.List)
+		return r.Checks()
 	case *wire.BatchQuestions:
 		return len(r.List)
 	case *wire.Chunk:
