@@ -84,6 +84,8 @@ func TestThroughASidecar(t *testing.T) {
 		"PlaceholdersAreRefused":             TestPlaceholdersAreRefused,
 		"CacheForEndsWithExpiry":             TestCacheForEndsWithExpiry,
 		"BackendErrors":                      TestBackendErrors,
+		"ListOnCheckStream":                  TestListOnCheckStream,
+		"ListIsAuthorizedForItsTenant":       TestListIsAuthorizedForItsTenant,
 		"BatchCheck":                         TestBatchCheck,
 		"Compare":                            TestCompare,
 		"CheckDeletion":                      TestCheckDeletion,

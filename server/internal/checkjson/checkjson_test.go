@@ -51,11 +51,15 @@ var streamLines = []string{
 	`{"also": [{"check": ` + clientQuestions[1] + `, "correlation_id": "2"}, {}],` +
 		` "correlation_id": 9007199254740993, "check": ` + clientQuestions[2] + `}`,
 	`{"also": [` + strings.Repeat(`{"check": {"subject": "a"}}, `, 64) + `{}]}`,
+	`{"correlation_id":1,"list":{"segment":{"permission":"a","form":"SEGMENT_FORM_ALLOWED"},` +
+		`"timeout_ms":100,"subjects":{"ids":["b","j\u00fcrgen"]}}}`,
+	`{"also": [{"list": {}}, {"check": {}, "list": {"subjects": {}}}]}`,
 }
 
 // unusualStreamLines are stream messages that fall back to protojson.
 var unusualStreamLines = []string{
 	`{"correlation_id": 1, "correlation_id": 1}`, `{"check": {}, "check": {}}`,
+	`{"list": {}, "list": {}}`, `{"list": {"timeout_ms": -1}}`, `{"list": null}`,
 	`{"also": [], "also": []}`, `{"also": [{"check": {}, "check": {}}]}`,
 	`{"also": [{"also": [{}]}]}`, `{"also": [null]}`, `{"check": null}`, `{"correlationId": 1}`,
 	`{"correlation_id": 18446744073709551616}`, `{"correlation_id": -1}`,
