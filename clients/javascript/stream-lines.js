@@ -4,7 +4,6 @@
 const { parse } = require('./replies.js');
 
 const maxLineLength = 16 << 20;
-const needsEscape = /[^ !#-[\]-~]/;
 
 /**
  * @typedef {object} Response
@@ -94,37 +93,6 @@ const isUint32 = (value) => typeof value === 'number' && value === value >>> 0;
 function isListOf(isElement, value) {
   // Array.every would skip the holes of a sparse array, which JSON has as null.
   return Array.isArray(value) && value.findIndex((element) => !isElement(element)) < 0;
-}
-
-/**
- * Returns the JSON of a decodable check. JSON.stringify takes longer, above all for a TC string.
- * @param {Record<string, any>} check a CheckRequest
- */
-function encodeCheck(check) {
-  let signals = '';
-  for (const name of Object.keys(check.signals)) {
-    const value = check.signals[name];
-    if (value !== undefined) signals += `${signals && ','}"${name}":${encode(value)}`;
-  }
-
-  const { at_least: revision } = check.consistency;
-  const consistency = revision === undefined
-    ? '"fully_consistent":true' : `"at_least":${encode(revision)}`;
-  return `{"subject":${encode(check.subject)},"permissions":${encodeTexts(check.permissions)},` +
-    `"also_known_as":${encodeTexts(check.also_known_as)},"signals":{${signals}},` +
-    `"similar_goods":${check.similar_goods},"tenant":${encode(check.tenant)},` +
-    `"consistency":{${consistency}}}`;
-}
-
-/** @param {unknown[]} texts */
-function encodeTexts(texts) {
-  return `[${texts.reduce((json, text) => `${json}${json && ','}${encode(text)}`, '')}]`;
-}
-
-/** @param {unknown} value */
-function encode(value) {
-  const isPlain = typeof value === 'string' && !needsEscape.test(value);
-  return isPlain ? `"${value}"` : JSON.stringify(value);
 }
 
 /**
@@ -277,5 +245,5 @@ function responseOf({ check, list, status }) {
 }
 
 module.exports = {
-  LineDecoder, UsualLine, encodeCheck, encodeList, isDecodable, isDecodableList, parseAnswers,
+  LineDecoder, UsualLine, encodeList, isDecodable, isDecodableList, parseAnswers,
 };

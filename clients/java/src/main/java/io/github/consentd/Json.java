@@ -39,11 +39,10 @@ record Json(Object value) {
   }
 
   List<Json> list() {
-    var elements = new ArrayList<Json>();
-    if (value != null) {
-      for (Object element : as(List.class)) {
-        elements.add(new Json(element));
-      }
+    List<?> values = value == null ? List.of() : as(List.class);
+    var elements = new ArrayList<Json>(values.size());
+    for (Object element : values) {
+      elements.add(new Json(element));
     }
     return elements;
   }

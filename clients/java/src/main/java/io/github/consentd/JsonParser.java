@@ -145,10 +145,8 @@ final class JsonParser {
 
   private Object number() {
     int start = position;
-    accept('-');
-    if (!accept('0')) {
-      digits();
-    }
+    long sign = accept('-') ? -1 : 1;
+    long magnitude = accept('0') ? 0 : digits();
 
     int integerEnd = position;
     if (accept('.')) {
@@ -162,17 +160,26 @@ final class JsonParser {
     }
 
     if (position == integerEnd && position - start <= MAX_LONG_DIGITS) {
-      return Long.parseLong(text, start, position, 10);
+      return sign * magnitude;
     }
     return Double.parseDouble(text.substring(start, position));
   }
 
-  private void digits() {
-    int start = position;
-    while (peek() >= '0' && peek() <= '9') {
-      position++;
+  /** Consumes digits. Their value overflows if there are more than MAX_LONG_DIGITS. */
+  private long digits() {
+    long value = 0;
+    int end = position;
+    for (; end < text.length(); end++) {
+      int digit = text.charAt(end) - '0';
+      if (digit < 0 || digit > 9) {
+        break;
+      }
+      value = 10 * value + digit;
     }
-    require(position > start, "unexpected character");
+
+    require(end > position, "unexpected character");
+    position = end;
+    return value;
   }
 
   private Object literal(String word, Object value) {
