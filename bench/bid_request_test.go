@@ -94,8 +94,9 @@ func compareHTTPBids(d *driver, check driverCall, redisURL string) {
 	}
 }
 
-// writeBids writes the requests of the Go driver to a file, and returns its path. The first line has
-// the bidders. Each further line has an id's alias, its TC string, and the number of allowed bidders.
+// writeBids writes the requests of the Go driver to a file, and returns its path. The first line
+// has the bidders. Each further line has an id's alias, its TC string, and the number of allowed
+// bidders.
 func writeBids(b *testing.B, ids []string) string {
 	b.Helper()
 	visitors := bid.NewVisitors()
@@ -105,7 +106,8 @@ func writeBids(b *testing.B, ids []string) string {
 	for i, id := range ids {
 		acceptsAll := i%2 == 0
 		q := visitors.Question(id, uint64(i), acceptsAll)
-		fmt.Fprintln(&text, (*q.AlsoKnownAs)[0], q.Signals.TCString, len(visitors.Allowed(acceptsAll)))
+		allowed := len(visitors.Allowed(acceptsAll))
+		fmt.Fprintln(&text, (*q.AlsoKnownAs)[0], q.Signals.TCString, allowed)
 	}
 	return writeTemp(b, text.String())
 }

@@ -18,8 +18,9 @@ const calls = {
   filter: async (client, at) => (await client.filter(permission, ids.slice(at, at + list))).length,
   async bid(client, at) {
     const { alias, tcString, allowedBidders } = bids.requests[at];
-    const question = { alsoKnownAs: alias, signals: { tc_string: tcString, vendors: bids.bidders } };
-    const allowed = await client.allowedVendors(ids[at], permission, question);
+    const signals = { tc_string: tcString, vendors: bids.bidders };
+    const allowed = await client.allowedVendors(
+      ids[at], permission, { alsoKnownAs: alias, signals });
     if (allowed.length !== allowedBidders) throw new Error(`wrong bidders: ${allowed}`);
     return allowed.length === bids.bidders.length;
   },
@@ -37,7 +38,9 @@ function readBids(path) {
     const [alias, tcString, allowedBidders] = line.split(' ');
     return { alias, tcString, allowedBidders: Number(allowedBidders) };
   });
-  return { bidders: bidders.split(' ').map(Number), requests };
+
+  // An ad server's strings come from JSON.parse. Substrings of a file take longer to encode.
+  return JSON.parse(JSON.stringify({ bidders: bidders.split(' ').map(Number), requests }));
 }
 
 /** @param {{way: string, url: string, token_file?: string}} turn */
