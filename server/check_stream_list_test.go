@@ -129,7 +129,9 @@ func TestInvalidListFailsAlone(t *testing.T) {
 		"no segment":  func(m *consentv1.StreamCheckRequest) { m.List.Segment = nil },
 		"no subjects": func(m *consentv1.StreamCheckRequest) { m.List.Subjects = nil },
 		"no ids":      func(m *consentv1.StreamCheckRequest) { m.List.Subjects.Ids = nil },
-		"and a check": func(m *consentv1.StreamCheckRequest) { m.Check = new(consentv1.CheckRequest) },
+		"and a check": func(m *consentv1.StreamCheckRequest) {
+			m.Check = new(consentv1.CheckRequest)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			request := askList(1, anna)
