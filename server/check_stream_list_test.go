@@ -219,7 +219,8 @@ func TestListIsCountedAsSegment(t *testing.T) {
 	})
 }
 
-// TestChecksPassPacedLists fills a stream with lists that wait for a round.
+// TestChecksPassPacedLists fills a stream with lists that wait for a round. Without pacing, a list
+// would be answered before the check.
 func TestChecksPassPacedLists(t *testing.T) {
 	r := newIntakeRig(t, socketKinds[0])
 	stream := openListStream(background(t), t, r.rig)
