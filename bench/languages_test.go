@@ -49,8 +49,7 @@ var drivers = map[string][]string{
 func BenchmarkListCost(b *testing.B) {
 	replica := startHTTPReplica(b)
 	for _, test := range []struct{ language, way string }{
-		{"python", "filter"}, {"python", "segment"}, {"python", "reasons"},
-		{"node", "filter"}, {"node", "segment"},
+		{"python", "segment"}, {"python", "reasons"}, {"node", "segment"}, {"node", "filter"},
 	} {
 		for _, scheme := range []string{"http", "https"} {
 			b.Run(test.language+"/"+test.way+"/"+scheme, func(b *testing.B) {

@@ -59,20 +59,6 @@ def segment(url: str) -> Call:
     return lambda at: len(list(client.segment(PERMISSION, IDS[at:at + LIST])))
 
 
-def filter_list(url: str) -> Call:
-    client = Consentd(url, ca=CA)
-    return lambda at: len(client.filter(PERMISSION, IDS[at:at + LIST]))
-
-
-def async_filter(url: str) -> AsyncCall:
-    client = AsyncConsentd(url, ca=CA)
-
-    async def call(at: int) -> int:
-        return len(await client.filter(PERMISSION, IDS[at:at + LIST]))
-
-    return call
-
-
 def reasons(url: str) -> Call:
     client = Consentd(url, ca=CA)
     return lambda at: sum(
@@ -105,15 +91,13 @@ def bare(url: str) -> Call:
 
 @cache
 def prepare(way: str, url: str) -> Call:
-    ways = {
-        "check": check, "redis": get, "filter": filter_list, "segment": segment, "reasons": reasons,
-        "bare": bare}
+    ways = {"check": check, "redis": get, "segment": segment, "reasons": reasons, "bare": bare}
     return ways[way](url)
 
 
 @cache
 def prepare_async(way: str, url: str) -> AsyncCall:
-    return {"check": async_check, "redis": async_get, "filter": async_filter}[way](url)
+    return {"check": async_check, "redis": async_get}[way](url)
 
 
 def run_alone(call: Call, positions: list[int]) -> Result:

@@ -25,7 +25,6 @@ class _Head(NamedTuple):
     is_chunked: bool = False
     length: int | None = None  # body length, if known
     max_age: float = math.inf  # seconds after which the server wants a stream replaced
-    accepts_lists: bool = False  # a stream may carry lists
 
 
 async def read_reply(reader: Reader) -> tuple[Reply, bool]:
@@ -84,8 +83,7 @@ def parse_head(text: bytes) -> _Head:
         if encoding.lower() != "chunked" or length is not None:
             raise ValueError(f"unknown Transfer-Encoding {encoding!r}")
         max_age = float(fields.get("consentd-max-age", math.inf))
-        return head._replace(
-            is_chunked=True, max_age=max_age, accepts_lists="consentd-lists" in fields)
+        return head._replace(is_chunked=True, max_age=max_age)
     if length is not None:
         return head._replace(length=_size(length.encode(), 10, 0))
     return head._replace(length=0) if status in (204, 304) else head._replace(is_reusable=False)
