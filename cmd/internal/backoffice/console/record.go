@@ -13,13 +13,13 @@ import (
 	"time"
 	"uuid"
 
+	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
-	grpcstatus "google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 )
 
@@ -222,11 +222,12 @@ func (r *request) reopenForm(err error) error {
 	if mistake, found := errors.AsType[*mistakeError](err); found {
 		return r.renderForm(http.StatusBadRequest, mistake[r.language])
 	}
-	if _, kind := failureOf(err); kind != "invalid" {
+	failed, isFromServer := errors.AsType[*client.Error](err)
+	if _, kind := failureOf(err); kind != "invalid" || !isFromServer {
 		return err
 	}
 
-	for _, detail := range grpcstatus.Convert(err).Details() {
+	for _, detail := range failed.GRPCStatus().Details() {
 		bad, _ := detail.(*errdetails.BadRequest)
 		for _, violation := range bad.GetFieldViolations() {
 			if mistake := r.rejected(violation); mistake != nil {
