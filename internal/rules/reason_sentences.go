@@ -296,8 +296,8 @@ var ruleSentences = [ruleCount]struct {
 	ruleUnconfirmed: {
 		about: []event.Kind{event.Granted},
 		says: Sentences{
-			Person: LocalizedText{"We have no record of your confirmation.",
-				"Uns liegt keine Bestätigung von Ihnen vor."},
+			Person: LocalizedText{"We have no valid confirmation of your latest consent.",
+				"Für Ihre letzte Einwilligung liegt uns keine gültige Bestätigung vor."},
 			Staff: LocalizedText{"The subscription wasn't confirmed.",
 				"Die Anmeldung wurde nicht bestätigt."},
 			Past: LocalizedText{"The consent needed a valid confirmation, and had none.",

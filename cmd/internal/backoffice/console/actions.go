@@ -424,21 +424,28 @@ const (
 
 // correction returns an event that retracts the history entry selected in the form.
 func (r *request) correction() ([]*consentv1.Event, error) {
-	revision, position, found := strings.Cut(r.PostFormValue("event"), "/")
-	number, err := strconv.ParseUint(position, 10, 32)
-	if !found || err != nil {
+	retraction := retractionOf(r.PostFormValue("event"))
+	if retraction == nil {
 		return nil, &mistakeError{"Choose the wrong entry", "Bitte den falschen Eintrag wählen"}
 	}
+
+	retraction.Reason = strings.TrimSpace(r.PostFormValue("reason"))
+	retraction.Author = strings.TrimSpace(r.PostFormValue("author"))
 	return []*consentv1.Event{{
-		Subject: r.who.ID,
-		Kind:    consentv1.EventKind_EVENT_KIND_RETRACTED,
-		Retraction: &consentv1.Retraction{
-			Revision: revision,
-			Position: new(uint32(number)),
-			Reason:   strings.TrimSpace(r.PostFormValue("reason")),
-			Author:   strings.TrimSpace(r.PostFormValue("author")),
-		},
+		Subject:    r.who.ID,
+		Kind:       consentv1.EventKind_EVENT_KIND_RETRACTED,
+		Retraction: retraction,
 	}}, nil
+}
+
+// retractionOf returns the retraction of the event with a name such as eventData.Name, or nil.
+func retractionOf(name string) *consentv1.Retraction {
+	revision, position, found := strings.Cut(name, "/")
+	number, err := strconv.ParseUint(position, 10, 32)
+	if !found || err != nil {
+		return nil
+	}
+	return &consentv1.Retraction{Revision: revision, Position: new(uint32(number))}
 }
 
 // facts returns an event that sets the attributes entered in the form, such as the country.

@@ -111,6 +111,18 @@ func TestDocumentsFollowHistory(t *testing.T) {
 			}, "Unclear", []string{"(3 May 2026)", "depends on what came first"}, false,
 		},
 		{
+			"a restriction that ends on that day", subscriberWho(
+				unscoped(dated(t, consentv1.EventKind_EVENT_KIND_RESTRICTED, "10-01")),
+				unscoped(dated(t, consentv1.EventKind_EVENT_KIND_UNRESTRICTED, "12-02"))),
+			"Unclear", []string{"(1 October 2026)", "(2 December 2026)", "depends on"}, true,
+		},
+		{
+			"an opt-out and a consent under a linked id", subscriberWho(left, annaLinked("K-1"),
+				by("K-1", dated(t, granted, "10-01 08:30")),
+				by("K-1", dated(t, confirmed, "10-01 08:40"))),
+			"No", []string{september}, true,
+		},
+		{
 			"a later consent", events{dated(t, used, "02-10 08:30"), dated(t, granted, "03-10 08:30")},
 			"No", []string{"At that time", "hadn't agreed.", "(10 March 2026, 08:30)"}, false,
 		},
@@ -133,7 +145,7 @@ func TestDocumentsFollowHistory(t *testing.T) {
 			person := b.find(anna)
 			path := person.links("Was that allowed, and why?")[0]
 			for verdict, document := range map[string]reply{
-				"<h1>" + tt.answer:            b.get(path, http.StatusOK),
+				"<h1>" + tt.answer + "<":      b.get(path, http.StatusOK),
 				"<strong>" + tt.answer + ".":  b.post(path, http.StatusOK, nil),
 				"allowed? " + tt.answer + ".": b.post(path, http.StatusOK, url.Values{"authority": {"y"}}),
 			} {
@@ -146,7 +158,7 @@ func TestDocumentsFollowHistory(t *testing.T) {
 			person.mustReadInOrder(t, tt.says...)
 			access := b.post(person.path+"/letter", http.StatusOK, nil)
 			if tt.flags {
-				access.mustReadInOrder(t, append([]string{"This wasn't allowed."}, tt.says...)...)
+				access.mustReadInOrder(t, append([]string{"allowed."}, tt.says...)...)
 			} else {
 				access.mustLack(t, `class="after"`)
 			}

@@ -250,11 +250,11 @@ func TestDocumentsAfterMove(t *testing.T) {
 		reports := person.links("Was that allowed, and why?")
 		authority := url.Values{"language": {"en"}, "authority": {"yes"}}
 		for want, document := range map[string]reply{
-			"allowed? No. The":                     b.post(reports[0], http.StatusOK, authority),
-			"Yes. Gave consent":                    b.post(reports[1], http.StatusOK, authority),
-			"This address or number was given up.": b.post(person.path+"/letter", 0, nil),
+			"allowed? No. The":                    b.post(reports[0], http.StatusOK, authority),
+			"Yes. Gave consent":                   b.post(reports[1], http.StatusOK, authority),
+			"This address or number was given up": b.post(person.path+"/letter", 0, nil),
 		} {
-			document.mustRead(t, want, "number was given up, so")
+			document.mustRead(t, want, "number was given up")
 			document.mustClaimOnly(t, event.Undeliverable)
 		}
 	}

@@ -1,24 +1,15 @@
 package console
 
 import (
-	"context"
-	"errors"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
-	"uuid"
 
-	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
-	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/answerdiff"
-	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/table/idcell"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // move links the person's new address. Opt-outs then apply to both ids, but consents aren't
@@ -26,61 +17,36 @@ import (
 //
 // Messages to the old id stop only if the new one replaces it. A phone number doesn't replace an
 // email address, and a customer number doesn't tell which address is the old one.
-//
-// A phone number goes to a new owner, so the old one is invalidated and unlinked, as docs/ids.md
-// describes. Otherwise that owner's opt-outs would apply to this person.
 func (r *request) move() ([]*consentv1.Event, error) {
 	address, err := r.newAddress()
 	if err != nil {
 		return nil, err
 	}
-
-	// The form carries the lookup from the preview to the confirmation, so that both have the same
-	// events.
-	if !r.PostForm.Has(fieldStranger) {
-		if err := r.refuseIfGivenUp(); err != nil {
-			return nil, err
-		}
-		if err := r.lookUpNewAddress(address); err != nil {
-			return nil, err
-		}
-	}
-
-	events := []*consentv1.Event{{
-		Subject: r.who.ID,
-		Kind:    consentv1.EventKind_EVENT_KIND_LINKED,
-		Linked:  []string{address},
-	}}
-
 	kinds := kindsOf(address)
+	isReplaced := slices.Equal(kindsOf(r.who.ID), kinds)
+	replacesNumber := isReplaced && slices.Contains(kinds, event.KindPhone)
+
+	// The form carries the lookups from the preview to the confirmation, so that both have the same
+	// events.
 	if !r.PostForm.Has(fieldChannels) {
 		r.PostForm[fieldChannels] = r.channels(kinds)
-	}
-	channels := &consentv1.Scope{Channels: r.PostForm[fieldChannels]}
-	givenUp := &consentv1.Evidence{Source: people.ChangeOfAddress}
-	isReplaced := slices.Equal(kindsOf(r.who.ID), kinds)
-	mayBeReassigned := isReplaced && slices.Contains(kinds, event.KindPhone)
-	if mayBeReassigned {
-		if events[0].OccurredAt, err = r.timeBeforeWrite(events); err != nil {
-			return nil, err
+		err = r.lookUpNewAddress(address)
+		if err == nil && replacesNumber {
+			err = r.lookUpNumbers(address)
 		}
-		events = append(events, &consentv1.Event{
-			Subject:  r.who.ID,
-			Kind:     consentv1.EventKind_EVENT_KIND_INVALIDATED,
-			Scope:    &consentv1.Scope{Everything: true},
-			Evidence: givenUp,
-		}, &consentv1.Event{
-			Subject: r.who.ID,
-			Kind:    consentv1.EventKind_EVENT_KIND_UNLINKED,
-		})
 	}
-	if isReplaced {
-		events = append(events, &consentv1.Event{
-			Subject:  r.who.ID,
-			Kind:     consentv1.EventKind_EVENT_KIND_UNDELIVERABLE,
-			Scope:    channels,
-			Evidence: givenUp,
-		})
+	if err != nil {
+		r.PostForm.Del(fieldChannels) // a retry has to repeat the lookups
+		return nil, err
+	}
+
+	channels := &consentv1.Scope{Channels: r.PostForm[fieldChannels]}
+	events := []*consentv1.Event{r.linkTo(address)}
+	switch {
+	case replacesNumber:
+		events = r.changeNumber(address)
+	case isReplaced:
+		events = append(events, r.givenUp(consentv1.EventKind_EVENT_KIND_UNDELIVERABLE, channels))
 	}
 
 	// Anna moves from A to B, and later back. The first move has made A undeliverable.
@@ -93,60 +59,22 @@ func (r *request) move() ([]*consentv1.Event, error) {
 	return events, nil
 }
 
-// timeBeforeWrite returns a time that precedes the form's write by the servers' clock, and saves it
-// in the form. The link of a new number needs such a time, because the old number passes to a new
-// owner only if it was linked before its invalidation.
-func (r *request) timeBeforeWrite(events []*consentv1.Event) (*timestamppb.Timestamp, error) {
-	const field = "linked_at"
-	if at, err := time.Parse(time.RFC3339Nano, r.PostForm.Get(field)); err == nil {
-		return timestamppb.New(at), nil
+func (r *request) linkTo(address string) *consentv1.Event {
+	return &consentv1.Event{
+		Subject: r.who.ID,
+		Kind:    consentv1.EventKind_EVENT_KIND_LINKED,
+		Linked:  []string{address},
 	}
-
-	dryRun := &consentv1.WriteEventsRequest{Events: events, ValidateOnly: true}
-	reply, _, err := r.write(r.Context(), dryRun)
-	if err != nil {
-		return nil, err
-	}
-	at := reply.GetStamp().AsTime().Add(-time.Millisecond)
-	r.PostForm.Set(field, at.Format(time.RFC3339Nano))
-	return timestamppb.New(at), nil
 }
 
-func isUnlink(e *consentv1.Event) bool {
-	return e.GetKind() == consentv1.EventKind_EVENT_KIND_UNLINKED
-}
-
-// writeInSteps is like write, but sends an unlink and the events after it in a second write.
-//
-// An unlink applies from the time in its request id, and the form's id is as old as the preview. An
-// opt-out that has arrived under the old number since would no longer reach the other ids.
-func (r *request) writeInSteps(
-	ctx context.Context, write *consentv1.WriteEventsRequest,
-) (*consentv1.WriteEventsResponse, *people.Receipt, error) {
-	split := slices.IndexFunc(write.GetEvents(), isUnlink)
-	if split < 0 {
-		return r.write(ctx, write)
+// givenUp returns a blocking event for the old id, marked as the result of a move.
+func (r *request) givenUp(kind consentv1.EventKind, scope *consentv1.Scope) *consentv1.Event {
+	return &consentv1.Event{
+		Subject:  r.who.ID,
+		Kind:     kind,
+		Scope:    scope,
+		Evidence: &consentv1.Evidence{Source: people.ChangeOfAddress},
 	}
-
-	second := proto.CloneOf(write)
-	write.Events, second.Events = write.GetEvents()[:split], second.GetEvents()[split:]
-	first, _, err := r.write(ctx, write)
-	if err != nil {
-		return nil, nil, err
-	}
-
-	// The local clock may be behind, so use the servers'.
-	id := backend.RequestID(uuid.NewV7()).WithTime(consent.TimeOf(r.console.clock.now()) + 1)
-	second.RequestId = uuid.UUID(id).String()
-	reply, _, err := r.write(ctx, second)
-	if err != nil {
-		return nil, nil, &client.WriteError{RequestID: write.GetRequestId(), Unknown: true, Err: err}
-	}
-
-	if compared := reply.GetComparison(); compared != nil {
-		compared.Subjects = append(first.GetComparison().GetSubjects(), compared.GetSubjects()...)
-	}
-	return reply, nil, nil
 }
 
 // newAddress returns the email address or phone number in the form.
@@ -183,35 +111,6 @@ const (
 	fieldBounced  = "bounced"  // its history has a bounce
 	fieldStranger = "stranger" // it has a history, but no link with the person's id
 )
-
-// refuseIfGivenUp returns an error if the page's number was given up, and has had no owner since.
-// It is no longer linked, so a second move from it wouldn't link the new number with the person.
-func (r *request) refuseIfGivenUp() error {
-	events, _, err := r.tenant().Events(r.Context(), r.who.ID, current(), false)
-	if err != nil && !errors.Is(err, consent.ErrUnknownTenant) {
-		return err
-	}
-
-	isUnlinked := false
-	for _, recorded := range slices.Backward(events) {
-		switch kind := recorded.GetEvent().GetKind(); {
-		case recorded.GetRetractedAt() != nil:
-		case kind == consentv1.EventKind_EVENT_KIND_UNLINKED:
-			isUnlinked = true
-		case isUnlinked && recorded.GetEvent().GetEvidence().GetSource() == people.ChangeOfAddress:
-			return r.mistake("address",
-				"This number was given up already, and is no longer linked with the person. If the "+
-					"new number was wrong, find that one, and record the right one there",
-				"Diese Nummer wurde schon aufgegeben und ist nicht mehr mit der Person verknüpft. "+
-					"War die neue Nummer falsch, bitte jene suchen und dort die richtige erfassen")
-		case kind == consentv1.EventKind_EVENT_KIND_LINKED,
-			kind == consentv1.EventKind_EVENT_KIND_GRANTED,
-			kind == consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET:
-			return nil
-		}
-	}
-	return nil
-}
 
 // lookUpNewAddress sets the form fields that describe the new address.
 func (r *request) lookUpNewAddress(address string) error {
@@ -263,6 +162,7 @@ func (r *request) mayLinkStranger() bool {
 type moveData struct {
 	person        // the new address
 	StopsOld bool // messages to the old id stop
+	IsSecond bool // an earlier move has given up the old number
 	// Stranded has the titles of the permissions that stop under the old id, and are denied under
 	// the new one.
 	Stranded []string
@@ -280,6 +180,7 @@ func (r *request) describeMove(
 		person:   person{linked[0], r.pathOf(linked[0], linked[0])},
 		StopsOld: slices.ContainsFunc(events, isBlocking),
 	}
+	move.IsSecond = !move.StopsOld && slices.Equal(kindsOf(r.who.ID), kindsOf(move.ID))
 
 	isAllowedUnderNew := map[string]bool{}
 	for _, subject := range compared.GetSubjects() {

@@ -53,8 +53,8 @@ func TestNewNumberShowsEveryEvent(t *testing.T) {
 	preview, recorded := b.say(annaTel, actionMove, url.Values{"address": {"+49 171 7654321"}})
 
 	added := events(t, c, annaTel)[1:]
-	if len(added) != 4 {
-		t.Fatalf("got %d new events, want a link, an invalidation, a bounce and an unlink", len(added))
+	if len(added) != 3 {
+		t.Fatalf("got %d new events, want a link, an invalidation and an unlink", len(added))
 	}
 	history := b.find(annaTel)
 	for _, page := range []reply{preview, recorded} {

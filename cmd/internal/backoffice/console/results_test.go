@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -222,24 +223,65 @@ func TestOptOutDuringMove(t *testing.T) {
 	}
 }
 
-// TestCorrectingMistypedNumber checks that the right number ends up linked with the person.
+// TestCorrectingMistypedNumber follows the advice of the pages. The right number must end up linked
+// with the person, and the mistyped number's owner must keep his own opt-out.
 func TestCorrectingMistypedNumber(t *testing.T) {
 	t.Parallel()
 	const typo, right = "+491717654312", "+491717654321"
 	b, c := openWithConsents(t, anna, annaTel)
-	write(t, c, annaLinked(annaTel))
+	write(t, c, annaLinked(annaTel), by(typo, eventOf(consentv1.EventKind_EVENT_KIND_OBJECTED)))
 	b.say(annaTel, actionMove, url.Values{"address": {typo}})
 
-	b.post(b.find(annaTel).path+"/record/move", http.StatusBadRequest, url.Values{"address": {right}}).
-		mustHave(t, "This number was given up already")
-	b.say(typo, actionMove, url.Values{"address": {right}})
+	preview, result := b.say(annaTel, actionMove, url.Values{"address": {right}})
+	for _, page := range []reply{preview, result} {
+		page.mustRead(t, "A new number was recorded before", "mark its link as wrong")
+	}
+	link := events(t, c, typo)[1]
+	b.say(typo, actionCorrect, url.Values{
+		"event":  {fmt.Sprint(link.GetRevision(), "/", link.GetPosition())},
+		"reason": {"typo"}, "author": {"desk"},
+	})
 
-	b.say(typo, "object", url.Values{"kind": {"all"}})
-	if got := allowed(t, c, anna); got == "" {
-		t.Error("allowed(address) after an opt-out under the mistyped number = nothing, want more")
+	b.find(typo).mustRead(t, "Newsletter by phone Denied Objected")
+	if got := allowed(t, c, anna); !strings.Contains(got, "offers/email") {
+		t.Errorf("allowed(address) after the correction = %q, want offers/email", got)
 	}
 	b.say(anna, "object", url.Values{"kind": {"all"}})
 	b.find(right).mustRead(t, "Newsletter by phone Denied Opted out.")
+}
+
+// TestOldNumberGetsItsOptOutsBack moves back to a number over one or two others.
+func TestOldNumberGetsItsOptOutsBack(t *testing.T) {
+	t.Parallel()
+	for _, way := range [][]string{
+		{annaTel, "+491717654321", annaTel}, {annaTel, "+491717654321", "+491717654322", annaTel},
+	} {
+		b, c := openWithConsents(t, anna)
+		write(t, c, annaLinked(annaTel), by(annaTel, eventOf(consentv1.EventKind_EVENT_KIND_RESTRICTED)))
+		for i, next := range way[1:] {
+			b.say(way[i], actionMove, url.Values{"address": {next}})
+		}
+
+		b.find(annaTel).mustRead(t, "Newsletter by phone Denied Processing is restricted.")
+		b.find(anna).mustRead(t, "Offers by e-mail Denied Processing is restricted.")
+	}
+}
+
+// TestOldNumberGetsNoMessages checks that a move records a bounce only if a basis needs it.
+func TestOldNumberGetsNoMessages(t *testing.T) {
+	t.Parallel()
+	c := newClient(t)
+	putPolicy(t, c, actionsPolicy+`  surveys:
+    {direct_marketing: false, bases: [legitimate_interest], assessment: a,
+    notice_at_collection: true, channels: {sms: {}}}
+`)
+	b := open(t, c)
+	b.say(annaTel, actionMove, url.Values{"address": {"+491717654321"}})
+
+	nextOwner := by(annaTel, grant(0, "newsletter/phone"))
+	nextOwner.OccurredAt, nextOwner.Evidence.NoticeVersion = useFromNow(t, "").GetOccurredAt(), 3
+	write(t, c, nextOwner)
+	b.find(annaTel).mustRead(t, "Surveys by text message Denied", "Newsletter by phone Allowed")
 }
 
 // TestMoveReassignsNumber checks that the next owner inherits no opt-out with the number.

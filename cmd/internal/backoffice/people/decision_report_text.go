@@ -113,7 +113,7 @@ func (w *Renderer) answerAndWhy(r *DecisionReport) (answer string, why []string)
 		return w.only(r.Reason), why
 	case r.Allowed:
 		return w.say(words{"Yes", "Ja"}), why
-	case r.Elsewhere != nil:
+	case r.Elsewhere != nil && len(r.blocks) == 0:
 		return w.forReader(words{
 			"Not under this address or number", "Nicht unter dieser Adresse oder Nummer",
 		}, words{"Not under this id", "Nicht unter dieser Kennung"}), why

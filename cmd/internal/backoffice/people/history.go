@@ -208,6 +208,26 @@ func (t *Tenant) readOthers(ctx context.Context, f *File, i int) error {
 	return nil
 }
 
+// LastSharedEvent returns the time of the newest event that other shares with id, because the two
+// are or were linked. It returns the zero time if there is none.
+func (t *Tenant) LastSharedEvent(ctx context.Context, id, other string) (time.Time, error) {
+	record, err := Ask(ctx, t.Client, consentv1.NewRecordServiceClient(t.Client.Conn()).GetRecord,
+		&consentv1.GetRecordRequest{Tenant: t.Name, Subject: other, Consistency: t.Consistency})
+	if err != nil {
+		return time.Time{}, err
+	}
+	subject, err := t.readHistory(ctx, id)
+	if err != nil {
+		return time.Time{}, err
+	}
+
+	last := subject.others.last(func(e *entry) bool { return e.otherID == record.GetPseudonym() })
+	if last == nil {
+		return time.Time{}, nil
+	}
+	return last.OccurredAt.Std(), nil
+}
+
 // othersIn returns the events of the other ids in a response.
 func othersIn(reply *consentv1.ExplainResponse) (others history) {
 	for _, id := range reply.GetOtherIds() {

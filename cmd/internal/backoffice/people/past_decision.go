@@ -34,6 +34,8 @@ type PastDecision struct {
 	// consent is the deciding consent, or the one that an opt-out ended. confirmation belongs to
 	// it.
 	consent, confirmation *entry
+	// unordered holds the consents and lifts that may be on either side of the use or of a block.
+	unordered history
 	// later is the consent or confirmation that the use lacked, if it came afterwards.
 	later       *entry
 	hasOtherIDs bool // the person may have consented under another id
@@ -108,10 +110,21 @@ func (c useCase) judge(use span, served *consentv1.Answer) *PastDecision {
 	if !isOverruled && use != (span{}) {
 		c.addReadings(v)
 	}
+	if v.isUnordered {
+		v.unordered = c.events.filter(v.isInDoubt)
+	}
 	if !v.Allowed && !v.IsUnclear() {
 		c.addLater(v)
 	}
 	return v
+}
+
+// isInDoubt reports whether e may allow the use, and its order is unknown.
+func (v *PastDecision) isInDoubt(e *entry) bool {
+	overlaps := func(other span) bool { return e.span.first < other.last && other.first < e.span.last }
+	overlapsBlock := func(block *entry) bool { return overlaps(block.span) }
+	return e.MayAllow() && e.Covers(v.Permission) &&
+		(overlaps(v.use) || v.blocks.first(overlapsBlock) != nil)
 }
 
 // sourceOf returns the legal source of a decision. Several legal bases may fail for the same reason

@@ -25,11 +25,12 @@ func (w *Renderer) statements(v *PastDecision) (list []string) {
 		list = append(list, sentence)
 	}
 
+	var allowing history
 	if v.consent != nil && (isConsentReason(v.Reason) || v.isUnordered && !v.Allowed) {
-		list = append(list, w.statement(v.consent, v.Permission))
-		if v.confirmation != nil {
-			list = append(list, w.statement(v.confirmation, v.Permission))
-		}
+		allowing = history{v.consent, v.confirmation}.filter(func(e *entry) bool { return e != nil })
+	}
+	for _, e := range v.unordered.union(allowing).sorted() {
+		list = append(list, w.statement(e, v.Permission))
 	}
 
 	switch isExplained := isBlockingReason(v.Reason) || v.Reason == consent.ReasonConsent; {

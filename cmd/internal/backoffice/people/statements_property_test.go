@@ -53,10 +53,14 @@ var happenings = map[string]struct {
 	"move": {consentv1.EventKind_EVENT_KIND_UNDELIVERABLE,
 		"The address or number was given up, so this stops: everything by e-mail",
 		"The address or number was given up, so this stops: everything by e-mail"},
-	"delivery": {kind: consentv1.EventKind_EVENT_KIND_DELIVERABLE},
+	"delivery": {consentv1.EventKind_EVENT_KIND_DELIVERABLE,
+		"We recorded that this can be delivered again: everything by e-mail",
+		"Was recorded as deliverable again: everything by e-mail"},
 	"restriction": {consentv1.EventKind_EVENT_KIND_RESTRICTED,
 		"The use of your data was restricted", "Processing was restricted"},
-	"end of restriction": {kind: consentv1.EventKind_EVENT_KIND_UNRESTRICTED},
+	"end of restriction": {consentv1.EventKind_EVENT_KIND_UNRESTRICTED,
+		"We recorded the end of a restriction on the use of your data",
+		"The end of a restriction was recorded"},
 }
 
 func (h *happening) isOptOut() bool {
