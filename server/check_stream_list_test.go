@@ -171,7 +171,8 @@ func TestListIsAuthorizedForItsTenant(t *testing.T) {
 	}
 }
 
-// TestThrottledListEndsAtItsTimeout stops the clock, so the caller stays above its rate limit.
+// TestThrottledListEndsAtItsTimeout stops the clock, so the caller stays above its rate limit. A
+// client may send a list although it isn't invited to, for example because the limit is new.
 func TestThrottledListEndsAtItsTimeout(t *testing.T) {
 	list := parseCallers(t, "callers:\n  shop: {token_sha256: "+callers.HashToken("shop")+
 		", roles: [check], max_checks_per_second: 2}\n")
@@ -180,7 +181,11 @@ func TestThrottledListEndsAtItsTimeout(t *testing.T) {
 		o.Callers = callers.Fixed(list)
 		o.Now = func() time.Time { return now }
 	})
-	stream := openListStream(as(background(t), "shop"), t, r)
+	stream := listStream{must[consentv1.PermissionService_StreamCheckClient](t)(
+		r.permissions.StreamCheck(as(background(t), "shop")))}
+	if headers, err := stream.Header(); err != nil || headers[wire.ListsHeader] != nil {
+		t.Errorf("Header() = %v, %v, want no %s under a rate limit", headers, err, wire.ListsHeader)
+	}
 
 	// The first list is admitted on credit.
 	if got := stream.call(t, askList(1, anna, anna, anna)); got.GetList() == nil {

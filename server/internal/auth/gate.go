@@ -230,6 +230,9 @@ func (c *Call) exceedsRate(checks int) bool {
 	return true
 }
 
+// HasRateLimit reports whether the caller has max_checks_per_second.
+func (c *Call) HasRateLimit() bool { return c.load != nil && c.load.maxChecks.Load() != 0 }
+
 // Context returns the context for the call's handler. To save allocations, it attaches the caller
 // only if the handler reserves capacity itself, and the caller's name only if the store or the
 // audit log records it.

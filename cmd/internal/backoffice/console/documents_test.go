@@ -144,10 +144,11 @@ func TestDocumentsFollowHistory(t *testing.T) {
 			b := open(t, c)
 			person := b.find(anna)
 			path := person.links("Was that allowed, and why?")[0]
+			forAuthority := url.Values{"authority": {"yes"}}
 			for verdict, document := range map[string]reply{
 				"<h1>" + tt.answer + "<":      b.get(path, http.StatusOK),
 				"<strong>" + tt.answer + ".":  b.post(path, http.StatusOK, nil),
-				"allowed? " + tt.answer + ".": b.post(path, http.StatusOK, url.Values{"authority": {"y"}}),
+				"allowed? " + tt.answer + ".": b.post(path, http.StatusOK, forAuthority),
 			} {
 				document.text = strings.Replace(document.text, `<span class="amber">`, "", 1)
 				document.mustHave(t, verdict)

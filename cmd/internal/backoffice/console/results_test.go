@@ -257,7 +257,8 @@ func TestOldNumberGetsItsOptOutsBack(t *testing.T) {
 		{annaTel, "+491717654321", annaTel}, {annaTel, "+491717654321", "+491717654322", annaTel},
 	} {
 		b, c := openWithConsents(t, anna)
-		write(t, c, annaLinked(annaTel), by(annaTel, eventOf(consentv1.EventKind_EVENT_KIND_RESTRICTED)))
+		write(t, c, annaLinked(annaTel),
+			by(annaTel, eventOf(consentv1.EventKind_EVENT_KIND_RESTRICTED)))
 		for i, next := range way[1:] {
 			b.say(way[i], actionMove, url.Values{"address": {next}})
 		}

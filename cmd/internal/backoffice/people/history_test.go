@@ -204,7 +204,8 @@ func TestOwnersOfReassignedNumber(t *testing.T) {
 
 	for _, id := range []string{carl, number} {
 		if letter := letterOf(t, tenant.read(t, id)); strings.Contains(letter, "anna/") {
-			t.Errorf("the letter for %s has Anna's proof:\n%s", id, between(letter, "<main>", "</main>"))
+			t.Errorf("the letter for %s has Anna's proof:\n%s",
+				id, between(letter, "<main>", "</main>"))
 		}
 	}
 }
