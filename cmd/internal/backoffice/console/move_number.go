@@ -40,10 +40,21 @@ func (r *request) lookUpNumbers(number string) error {
 	// Staff may correct a typo on the old number's page. Only a link from before its unlink still
 	// connects the right number with the person's other ids.
 	at, isGivenUp := linkOfLastMove(events)
-	if isGivenUp {
+	switch {
+	case isGivenUp && hasOptOutSinceUnlink(events):
+		return r.mistake("address",
+			"This number was given up, and has an opt-out since, which may be a next owner's. "+
+				"Record the new number on the page of another id of the person, and repeat the "+
+				"opt-out there if it is theirs",
+			"Diese Nummer wurde aufgegeben und hat seitdem einen Widerspruch, der von jemand "+
+				"anderem sein kann. Bitte die neue Nummer auf der Seite einer anderen Kennung der "+
+				"Person erfassen und den Widerspruch dort wiederholen, wenn er von ihr ist")
+	case isGivenUp:
 		r.PostForm.Set(fieldGivenUp, "true")
-	} else if at, err = r.timeBeforeWrite(number); err != nil {
-		return err
+	default:
+		if at, err = r.timeBeforeWrite(number); err != nil {
+			return err
+		}
 	}
 	r.PostForm.Set(fieldLinkedAt, at.Format(time.RFC3339Nano))
 	r.PostForm[fieldLasting] = r.lastingChannels()
@@ -72,6 +83,20 @@ func linkOfLastMove(history []*consentv1.RecordedEvent) (at time.Time, found boo
 		}
 	}
 	return time.Time{}, false
+}
+
+// hasOptOutSinceUnlink reports whether an event that linked ids share follows the last unlink.
+func hasOptOutSinceUnlink(history []*consentv1.RecordedEvent) bool {
+	for _, recorded := range slices.Backward(history) {
+		switch e := people.EventOf(recorded.GetEvent()); {
+		case recorded.GetRetractedAt() != nil:
+		case e.Kind == event.Unlinked:
+			return false
+		case e.CountsForLinked():
+			return true
+		}
+	}
+	return false
 }
 
 // timeBeforeWrite returns a time that precedes the form's write by the servers' clock. The link

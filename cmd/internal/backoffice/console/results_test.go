@@ -250,6 +250,18 @@ func TestCorrectingMistypedNumber(t *testing.T) {
 	b.find(right).mustRead(t, "Newsletter by phone Denied Opted out.")
 }
 
+// TestSecondMoveAfterOptOut checks that the form doesn't guess whose opt-out a given-up number has.
+func TestSecondMoveAfterOptOut(t *testing.T) {
+	t.Parallel()
+	b, _ := openWithConsents(t, annaTel)
+	b.say(annaTel, actionMove, url.Values{"address": {"+491717654312"}})
+	b.say(annaTel, "object", url.Values{"kind": {"all"}})
+
+	path := b.find(annaTel).path + "/record/move"
+	b.post(path, http.StatusBadRequest, url.Values{"address": {"+491717654321"}}).
+		mustRead(t, "may be a next owner's")
+}
+
 // TestOldNumberGetsItsOptOutsBack moves back to a number over one or two others.
 func TestOldNumberGetsItsOptOutsBack(t *testing.T) {
 	t.Parallel()
