@@ -100,11 +100,9 @@ func (p pool) failsOver() bool {
 	return p.answersWhileFirstHangs() && (!p.usesHTTP || time.Since(began) > poolTimeout/4)
 }
 
-// requests returns the number of checks and filters that the sidecar has received.
-func (p pool) requests(t *testing.T) int {
-	streamed := p.sidecar.metric(t, "grpc_server_msg_received_total", `grpc_method="StreamCheck"`)
-	return streamed + p.sidecar.calls(t, "Check") + p.sidecar.calls(t, "CheckSegment")
-}
+// requests returns the number of checks and filtered ids that the sidecar has counted. Messages
+// can't be counted instead, because a list on the check stream is also a CheckSegment call.
+func (p pool) requests(t *testing.T) int { return p.sidecar.metric(t, "consentd_checks_total") }
 
 func TestSlowPoolGetsOneRequestPerCall(t *testing.T) {
 	forEachPool(t, "one request for each answer", func(t *testing.T, p pool) bool {

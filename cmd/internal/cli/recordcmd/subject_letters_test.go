@@ -16,12 +16,12 @@ func TestExportNamesEachKind(t *testing.T) {
 	t.Parallel()
 	addr := clitest.StartShop(t)
 	cases := map[event.Kind]struct{ args, en, de string }{
-		event.Refused:       {"refuse newsletter/email", "You had refused", "2026 abgelehnt"},
-		event.Withdrawn:     {"withdraw --all", "You had opted out on", "2026 davon abgemeldet"},
-		event.Objected:      {"object --all", "You had objected on", "10. März 2026 widersprochen"},
-		event.Suppressed:    {"suppress", "You had been put on our list", "2026 auf unsere Liste"},
-		event.Restricted:    {"restrict", "had been restricted on", "2026 eingeschränkt worden"},
-		event.Erased:        {"erase", "had been erased on", "2026 gelöscht worden"},
+		event.Refused:       {"refuse newsletter/email", "allowed. You refused", "abgelehnt (10."},
+		event.Withdrawn:     {"withdraw --all", "allowed. You opted out", "widerrufen: alles (10."},
+		event.Objected:      {"object --all", "allowed. You objected", "widersprochen (10."},
+		event.Suppressed:    {"suppress", "allowed. You were put on", "Werbung möchten (10."},
+		event.Restricted:    {"restrict", "was restricted (10 March", "eingeschränkt (10."},
+		event.Erased:        {"erase", "was erased (10 March", "gelöscht (10."},
 		event.Undeliverable: {"undeliverable channels=email", "be delivered", "unzustellbar"},
 		event.Invalidated:   {"invalidate --all", "were canceled", "wurden aufgehoben"},
 	}
