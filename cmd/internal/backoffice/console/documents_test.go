@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -226,4 +227,23 @@ func TestReportAfterReassignment(t *testing.T) {
 
 	b.get(b.find(annaTel).links("Was that allowed, and why?")[0], http.StatusOK).
 		mustReadInOrder(t, "No", "Opted out of Newsletter by phone (", "under another id")
+}
+
+// TestNoLetterWithoutPastAnswers checks that a failed lookup isn't replaced by a local decision,
+// which lacks the consents and uses of linked ids.
+func TestNoLetterWithoutPastAnswers(t *testing.T) {
+	t.Parallel()
+	var isDown atomic.Bool
+	c := failing(t, newServer(t, nil), func(request any) bool {
+		question, _ := request.(*consentv1.ExplainRequest)
+		return isDown.Load() && question.GetAt() != nil
+	})
+	write(t, c, annaLinked("K-1"), use(time.Hour, "newsletter/email"))
+
+	b := open(t, c)
+	path := b.find(anna).path + "/letter"
+	isDown.Store(true)
+	if letter := b.post(path, 0, nil); letter.header.Get("Content-Disposition") != "" {
+		t.Error("POST of the letter form sends a letter, want an error page")
+	}
 }

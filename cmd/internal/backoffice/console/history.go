@@ -134,7 +134,9 @@ func (r *request) history(
 }
 
 // describeUse sets a use's grouping key, and adds links to the decision reports for its time.
-func (r *request) describeUse(entry *eventData, words *people.Renderer, e *consentv1.RecordedEvent) {
+func (r *request) describeUse(
+	entry *eventData, words *people.Renderer, e *consentv1.RecordedEvent,
+) {
 	entry.use = e
 	use := e.GetEvent()
 	bare := &consentv1.Event{Kind: use.GetKind(), Scope: use.GetScope()}

@@ -290,7 +290,8 @@ func (r *request) setTypedOption(o *lists.Options, name, text string) (isValid b
 		read, err := r.parseTime(text)
 		o.At, o.AtLatest = read.Earliest, read.Latest
 		isRecordable := lists.Options{Format: lists.Auto, At: o.At}.Validate() == nil
-		isValid = err == nil && !o.At.IsZero() && isRecordable && !read.Start.After(time.Now())
+		isPast := !o.At.IsZero() && !read.Start.After(time.Now())
+		isValid = err == nil && isPast && isRecordable
 	case "country":
 		o.Country = cmp.Or(strings.ToUpper(text), r.console.o.Country)
 		isValid = idcell.CallingCode(o.Country) != ""

@@ -29,15 +29,16 @@ func (r *request) move() ([]*consentv1.Event, error) {
 	// The form carries the lookups from the preview to the confirmation, so that both have the same
 	// events.
 	if !r.PostForm.Has(fieldChannels) {
-		r.PostForm[fieldChannels] = r.channels(kinds)
-		err = r.lookUpNewAddress(address)
-		if err == nil && replacesNumber {
-			err = r.lookUpNumbers(address)
+		names := r.channels(kinds)
+		if err := r.lookUpNewAddress(address); err != nil {
+			return nil, err
 		}
-	}
-	if err != nil {
-		r.PostForm.Del(fieldChannels) // a retry has to repeat the lookups
-		return nil, err
+		if replacesNumber {
+			if err := r.lookUpNumbers(address, names); err != nil {
+				return nil, err
+			}
+		}
+		r.PostForm[fieldChannels] = names
 	}
 
 	channels := &consentv1.Scope{Channels: r.PostForm[fieldChannels]}

@@ -31,7 +31,7 @@ const (
 )
 
 // lookUpNumbers sets the form fields of a move from the page's number to another.
-func (r *request) lookUpNumbers(number string) error {
+func (r *request) lookUpNumbers(number string, channels []string) error {
 	events, _, err := r.tenant().Events(r.Context(), r.who.ID, current(), false)
 	if err != nil && !errors.Is(err, consent.ErrUnknownTenant) {
 		return err
@@ -57,7 +57,7 @@ func (r *request) lookUpNumbers(number string) error {
 		}
 	}
 	r.PostForm.Set(fieldLinkedAt, at.Format(time.RFC3339Nano))
-	r.PostForm[fieldLasting] = r.lastingChannels()
+	r.PostForm[fieldLasting] = r.lastingChannels(channels)
 
 	if len(events) == 0 || !r.mayLinkStranger() {
 		return nil
@@ -72,6 +72,7 @@ func linkOfLastMove(history []*consentv1.RecordedEvent) (at time.Time, found boo
 	for _, recorded := range slices.Backward(history) {
 		switch e := people.EventOf(recorded.GetEvent()); {
 		case recorded.GetRetractedAt() != nil && !isMove:
+			// The move's own link gives the time even if staff have retracted it as a typo.
 		case e.Kind == event.Unlinked:
 			isUnlinked = true
 		case isUnlinked && e.Evidence.Source == people.ChangeOfAddress:
@@ -112,8 +113,8 @@ func (r *request) timeBeforeWrite(number string) (time.Time, error) {
 
 // lastingChannels returns the phone channels with a legal basis that needs nothing on record. Only
 // a bounce stops their messages, but it also blocks the next owner's consents.
-func (r *request) lastingChannels() (names []string) {
-	channels, policy := r.PostForm[fieldChannels], r.words(0).Policy()
+func (r *request) lastingChannels(channels []string) (names []string) {
+	policy := r.words(0).Policy()
 	if policy == nil {
 		return channels
 	}

@@ -212,7 +212,9 @@ func (c useCase) older(years int, onlyStated bool) useCase {
 	c.events = slices.Clone(c.events)
 	for i, e := range c.events {
 		born := e.Attributes.BirthDate
-		if born == nil || born.Year == 0 || (onlyStated && e.Evidence.Source != statedAge) {
+		hasDate := born != nil && born.Year != 0
+		isKept := onlyStated && e.Evidence.Source != statedAge
+		if !hasDate || isKept {
 			continue
 		}
 

@@ -25,8 +25,10 @@ func (w *Renderer) statements(v *PastDecision) (list []string) {
 		list = append(list, sentence)
 	}
 
+	// The consent matters if it decided, or if it would have in another order.
 	var allowing history
-	if v.consent != nil && (isConsentReason(v.Reason) || v.isUnordered && !v.Allowed) {
+	mayHaveAllowed := v.isUnordered && !v.Allowed
+	if isConsentReason(v.Reason) || mayHaveAllowed {
 		allowing = history{v.consent, v.confirmation}.filter(func(e *entry) bool { return e != nil })
 	}
 	for _, e := range v.unordered.union(allowing).sorted() {

@@ -2,8 +2,10 @@ package people
 
 import (
 	"context"
+	"errors"
 	"slices"
 
+	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
@@ -137,14 +139,26 @@ func (t *Tenant) decideUse(
 		return nil, nil
 	}
 
-	// The consents and uses of linked ids can matter too, and only the server has them.
-	if isDefined && replay.hasLinks {
-		question := &consentv1.ExplainRequest{Permissions: []string{permission}}
-		if answers, err := t.answersAt(ctx, replay, at, question); err == nil {
-			return answers[0].past, nil
-		}
+	if !isDefined || !replay.hasLinks {
+		return replay.judge(permission, at, use.span, nil), nil
 	}
 
-	// The server can't reconstruct a decision after an erasure, or for a very long history.
-	return replay.judge(permission, at, use.span, nil), ctx.Err()
+	// The consents and uses of linked ids can matter too, and only the server has them.
+	question := &consentv1.ExplainRequest{Permissions: []string{permission}}
+	answers, err := t.answersAt(ctx, replay, at, question)
+	if err == nil {
+		return answers[0].past, nil
+	}
+
+	// The server can't reconstruct a decision after an erasure, for a very long history, or for a
+	// time that is still ahead of its clock.
+	isBeyondServer := errors.Is(err, consent.ErrPastUnknown) ||
+		errors.Is(err, consent.ErrLongHistory) || errors.Is(err, client.ErrInvalid)
+	switch {
+	case !isBeyondServer:
+		return nil, err
+	case replay.subject.reassignedAt != 0:
+		return nil, nil // a local decision could cite the events of another owner
+	}
+	return replay.judge(permission, at, use.span, nil), nil
 }
