@@ -19,13 +19,13 @@ import (
 )
 
 // Legitimate interest allows unknown ids, so an id that is mangled by a recipe shows up as allowed.
-const audiencePolicy = `purposes:
+const segmentPolicy = `purposes:
   recommendations: {bases: [legitimate_interest], assessment: LIA-1, notice_at_collection: true,
     channels: {web: }}`
 
-// audience contains edge cases that data tools mishandle: an empty cell in an integer column, ids
+// segmentTable has edge cases that data tools mishandle: an empty cell in an integer column, ids
 // that collide as floats, an invalid id, and a duplicate id.
-const audience = `name,customer_id
+const segmentTable = `name,customer_id
 anna,15
 nobody,
 ben,16
@@ -35,9 +35,9 @@ dora,9007199254740992
 ben again,16
 `
 
-// checkedAudience holds the expected name, allowed and reason columns after Ben and Cara have
+// checkedSegment holds the expected name, allowed and reason columns after Ben and Cara have
 // objected.
-const checkedAudience = `anna,true,LEGITIMATE_INTEREST
+const checkedSegment = `anna,true,LEGITIMATE_INTEREST
 ben,false,OBJECTED
 ben again,false,OBJECTED
 cara,false,OBJECTED
@@ -77,12 +77,12 @@ except TypeError as error:
 `
 
 // sparkWorker simulates a Spark worker, because Spark takes too long to start. It calls the
-// documented function with a pickled copy of the client and batches of string ids.
+// recipe's function with a pickled copy of the client and batches of string ids.
 const sparkWorker = `
 import pickle
 
 consentd = pickle.loads(pickle.dumps(consentd))
-table = pd.read_csv("audience.csv", dtype=str).rename(columns={"customer_id": "id"})
+table = pd.read_csv("segment.csv", dtype=str).rename(columns={"customer_id": "id"})
 ids = table[["id"]].drop_duplicates()
 ids = ids.astype(object).where(ids.notna(), None)
 
@@ -94,8 +94,8 @@ table["allowed"] = table["reason"].isin(ALLOWING_REASONS)
 table.to_csv("spark.csv", index=False)
 `
 
-// TestAudiencesPage runs the DuckDB and pandas recipes in docs/audiences.md, and the worker
-// function from the Spark recipe.
+// TestAudiencesPage runs the pandas recipe in docs/audiences.md. From examples/warehouse, it runs
+// the DuckDB recipe, and the worker function of the Spark recipe.
 func TestAudiencesPage(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
@@ -104,11 +104,11 @@ func TestAudiencesPage(t *testing.T) {
 	if err := exec.CommandContext(t.Context(), python, "-c", "import pandas").Run(); err != nil {
 		missing(t, "%s has no pandas: .ci/run installs it", python)
 	}
-	job := newAudienceJob(t)
+	job := newSegmentJob(t)
 
 	t.Run("DuckDB", func(t *testing.T) {
-		job.run(t, "duckdb", "-c", "COPY (FROM 'audience.csv') TO 'audience.parquet'")
-		job.run(t, "bash", "-c", audienceRecipe(t, "## DuckDB"))
+		job.run(t, "duckdb", "-c", "COPY (FROM 'segment.csv') TO 'segment.parquet'")
+		job.run(t, "bash", "-c", warehouseRecipe(t, "segment.sh"))
 		job.wantChecked(t, "checked.parquet")
 	})
 
@@ -117,8 +117,8 @@ func TestAudiencesPage(t *testing.T) {
 		job.run(t, "duckdb", "-c", `COPY (
 			SELECT CASE n WHEN 0 THEN '16' WHEN 50000 THEN 'undefined' ELSE 'c' || n END
 				AS customer_id FROM range(50001) AS ids(n)
-		) TO 'audience.parquet'`)
-		job.run(t, "bash", "-c", audienceRecipe(t, "## DuckDB"))
+		) TO 'segment.parquet'`)
+		job.run(t, "bash", "-c", warehouseRecipe(t, "segment.sh"))
 
 		denied := job.run(t, "duckdb", "-list", "-noheader", "-c",
 			"SELECT customer_id FROM 'checked.parquet' WHERE NOT allowed ORDER BY 1")
@@ -128,7 +128,7 @@ func TestAudiencesPage(t *testing.T) {
 	})
 
 	t.Run("pandas", func(t *testing.T) {
-		out := job.run(t, python, "-c", audienceRecipe(t, "## pandas"))
+		out := job.run(t, python, "-c", segmentRecipe(t, "## pandas"))
 		if want := "2 rows have no usable id\n"; !strings.HasSuffix(out, want) {
 			t.Errorf("pandas recipe output = %q, want suffix %q", out, want)
 		}
@@ -141,7 +141,8 @@ func TestAudiencesPage(t *testing.T) {
 	})
 
 	t.Run("function for Spark", func(t *testing.T) {
-		job.run(t, python, "-c", audienceRecipe(t, "## Spark")+sparkWorker)
+		worker, _, _ := strings.Cut(warehouseRecipe(t, "spark_segment.py"), "def main")
+		job.run(t, python, "-c", worker+sparkWorker)
 		job.wantChecked(t, "spark.csv")
 	})
 
@@ -160,7 +161,7 @@ func TestAudiencesPageServer(t *testing.T) {
 	const page = "docs/audiences.md"
 	addr := testnet.FreeAddress(t)
 	script := "set -e\ntrap 'kill $(jobs -p); wait' EXIT\n" +
-		audienceRecipe(t, "## Start a test server") +
+		segmentRecipe(t, "## Start a test server") +
 		"until consentd check 16 recommendations/web 2>&1 | grep -q NO_CONSENT; do\n" +
 		"kill -0 %1; sleep 0.1; done\n" +
 		pageBlocks(t, page, "record grant")[0] + pageBlocks(t, page, "--out answers.csv")[0]
@@ -183,7 +184,7 @@ func TestAudiencesPageInProduction(t *testing.T) {
 	const page = "docs/audiences.md"
 	addr := testnet.FreeAddress(t)
 	site := newProductionSite(t, addr)
-	writePolicy, _, _ := strings.Cut(audienceRecipe(t, "## Start a test server"), "consentd serve")
+	writePolicy, _, _ := strings.Cut(segmentRecipe(t, "## Start a test server"), "consentd serve")
 	site.run(t, writePolicy+pageBlocks(t, page, "caller add")[0])
 
 	replica := site.start(t, "consentd serve --policy policy.yaml --callers callers.yaml "+
@@ -223,8 +224,8 @@ COPY (FROM (VALUES ('12', NULL), ('12', ''), ('12', 'c1'), ('cara', 'c2'), ('car
 const saveKeptClicks = `duckdb -list -noheader > kept \
 	-c "SELECT customer_id || ':' || hours FROM 'training.parquet' ORDER BY 1"`
 
-// TestAudiencesPageTraining filters clicks as docs/audiences.md describes, with the checklist's
-// token.
+// TestAudiencesPageTraining filters clicks with the recipe in examples/warehouse, and with the
+// checklist's token.
 func TestAudiencesPageTraining(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "duckdb")
@@ -233,7 +234,7 @@ func TestAudiencesPageTraining(t *testing.T) {
 		"erase eva@example.com 10", "grant eva@example.com 8", "grant ben 30", "withdraw ben 10",
 		"refuse c3 10", "grant cara 8", "grant dora 30", "refuse c4 10",
 		"withdraw =1+1 10", "grant =1+1 8", "grant c1 30", "grant c2 30", "grant c5 30")
-	job := audienceRecipe(t, "## Training data")
+	job := warehouseRecipe(t, "training.sh")
 
 	const everybody = "0012:1 12:-1 12:0 12:1 Eva@Example.com:1 " +
 		"c1:-1 c1:0 c1:1 c2:1 cara:1 eva@example.com:1"
@@ -268,8 +269,14 @@ func TestAudiencesPageTraining(t *testing.T) {
 	}
 }
 
-// audienceRecipe returns the first code block under the given heading in docs/audiences.md.
-func audienceRecipe(t *testing.T, heading string) string {
+// warehouseRecipe returns the contents of a file in examples/warehouse.
+func warehouseRecipe(t *testing.T, name string) string {
+	t.Helper()
+	return readCheckout(t, "examples/warehouse/"+name)
+}
+
+// segmentRecipe returns the first code block under the given heading in docs/audiences.md.
+func segmentRecipe(t *testing.T, heading string) string {
 	t.Helper()
 	page, err := os.ReadFile("../../../docs/audiences.md")
 	if err != nil {
@@ -284,25 +291,25 @@ func audienceRecipe(t *testing.T, heading string) string {
 	return recipe[1]
 }
 
-// audienceJob is a test server and a working directory that contains audience.csv and the Python
+// segmentJob is a test server and a working directory that contains segment.csv and the Python
 // client.
-type audienceJob struct {
+type segmentJob struct {
 	folder string
 	api    string // the address of the HTTP API
 	env    []string
 }
 
-func newAudienceJob(t *testing.T) audienceJob {
+func newSegmentJob(t *testing.T) segmentJob {
 	t.Helper()
 	api := testnet.FreeAddress(t)
 	server := clitest.Plain.Replica(t, filepath.Join(t.TempDir(), "data"), "--http-listen", api,
-		"--policy", clitest.WriteFile(t, "policy.yaml", audiencePolicy))
+		"--policy", clitest.WriteFile(t, "policy.yaml", segmentPolicy))
 	for _, id := range []string{"16", "9007199254740993"} {
 		clitest.Must(t, server.Addr, "record", "object", id, "recommendations/web")
 	}
 
 	folder := t.TempDir()
-	writeProgram(t, folder, "audience.csv", audience)
+	writeProgram(t, folder, "segment.csv", segmentTable)
 	installClient(t, "python", folder)
 
 	program, bin := clitest.Plain.Command(t), t.TempDir()
@@ -311,12 +318,12 @@ func newAudienceJob(t *testing.T) audienceJob {
 	}
 	env := append(program.Environ(), "CONSENTD_ADDR="+server.Addr,
 		"PATH="+bin+":"+os.Getenv("PATH"), "PYTHONDONTWRITEBYTECODE=1")
-	return audienceJob{folder: folder, api: api, env: env}
+	return segmentJob{folder: folder, api: api, env: env}
 }
 
 // run executes a command and returns its stdout. It replaces the documented server address with the
 // test server's address.
-func (j audienceJob) run(t *testing.T, name string, args ...string) string {
+func (j segmentJob) run(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	cmd := testexec.CommandContext(t.Context(), name)
 	for _, arg := range args {
@@ -333,14 +340,14 @@ func (j audienceJob) run(t *testing.T, name string, args ...string) string {
 	return string(out)
 }
 
-// wantChecked compares a file with checkedAudience. It ignores the reason for rows without a valid
+// wantChecked compares a file with checkedSegment. It ignores the reason for rows without a valid
 // id, because that differs between recipes.
-func (j audienceJob) wantChecked(t *testing.T, file string) {
+func (j segmentJob) wantChecked(t *testing.T, file string) {
 	t.Helper()
 	got := j.run(t, "duckdb", "-list", "-separator", ",", "-noheader", "-c", `
 		SELECT name, allowed, if(name IN ('nobody', 'zero'), '', reason)
 		FROM '`+file+`' ORDER BY name`)
-	if diff := cmp.Diff(checkedAudience, got); diff != "" {
+	if diff := cmp.Diff(checkedSegment, got); diff != "" {
 		t.Errorf("%s mismatch (-want +got):\n%s", file, diff)
 	}
 }

@@ -43,14 +43,14 @@ func warehouseTables(t *testing.T, site *recommenderSite) (statements, optedOut 
 	return statements + "CREATE TABLE original AS SELECT * FROM profiles;", optedOut
 }
 
-// TestDeletingProfilesInWarehouse runs the page's job in DuckDB, and its statement in PostgreSQL.
+// TestDeletingProfilesInWarehouse runs the sweep of examples/warehouse in DuckDB, and its statement
+// in PostgreSQL.
 func TestDeletingProfilesInWarehouse(t *testing.T) {
 	t.Parallel()
-	const page = "docs/deleting-profiles.md"
 	lookRuntime(t, "duckdb")
 	site := newRecommenderSite(t, "Run checks, filter segments")
 	tables, optedOut := warehouseTables(t, site)
-	writeProgram(t, site.folder, "delete.sql", fragments(t, page, "sql")[0])
+	writeProgram(t, site.folder, "delete.sql", warehouseRecipe(t, "delete.sql"))
 
 	t.Run("DuckDB", func(t *testing.T) {
 		query := func(statements string) string {
@@ -59,7 +59,7 @@ func TestDeletingProfilesInWarehouse(t *testing.T) {
 		}
 		query(tables)
 		wantWarehouseSweep(t, optedOut, query, func() (string, error) {
-			return runScript(t, site.folder, fragments(t, page, "bash")[0], "TZ=Asia/Tokyo",
+			return runScript(t, site.folder, warehouseRecipe(t, "sweep.sh"), "TZ=Asia/Tokyo",
 				"CONSENTD_ADDR="+site.addr, "CONSENTD_TOKEN_FILE=app.token")
 		})
 	})
