@@ -19,16 +19,17 @@ import (
 
 // checklistJobs has the job of each row in the checklist's table of roles, by the row's first cell.
 var checklistJobs = map[string]func(*checklistCaller){
-	"Run checks, filter segments, or use shadow mode":                          runChecks,
-	"Record forms, or deliver an outbox":                                       recordForms,
-	"Delete accounts":                                                          deleteAccounts,
-	"Record birth dates, sales, unlinks or revoked opt-outs, or import events": recordOtherEvents,
-	"Run checks and record uses":                                               recordUses,
-	"Troubleshoot an answer with `check --explain`, or audit a list":           troubleshoot,
-	"Run a sidecar or an in-process cache":                                     followChanges,
-	"Migrate consents":                                                         migrateConsents,
-	"Rehearse the migration, limited by `--tenants rehearsal`":                 rehearseMigration,
-	"Operate the cluster, apply policies, and purge the rehearsal":             operateCluster,
+	"Run checks, filter segments, or use shadow mode":                         runChecks,
+	"Record forms, or deliver an outbox":                                      recordForms,
+	"Delete accounts":                                                         deleteAccounts,
+	"Record birth dates, sales, unlinks or lifted opt-outs, or import events": recordOtherEvents,
+	"Retract a mistaken link with `record unlink A B`":                        retractLink,
+	"Run checks and record uses":                                              recordUses,
+	"Troubleshoot an answer with `check --explain`, or audit a list":          troubleshoot,
+	"Run a sidecar or an in-process cache":                                    followChanges,
+	"Migrate consents":                                                        migrateConsents,
+	"Rehearse the migration, limited by `--tenants rehearsal`":                rehearseMigration,
+	"Operate the cluster, apply policies, and purge the rehearsal":            operateCluster,
 	"Scrape metrics": observeCluster,
 	"Take backups":   takeBackups,
 	"Benchmark, limited by `--tenants bench,bench-ads`": runBenchmark,
@@ -216,6 +217,17 @@ func recordOtherEvents(c *checklistCaller) {
 
 	line := `{"subject": "%s", "kind": "withdrawn", "occurred_at": "2026-01-12T09:00:00Z"}`
 	c.run("import "+clitest.WriteFile(c.T, "events.ndjson", fmt.Sprintf(line, anna)), "1 written")
+}
+
+func retractLink(c *checklistCaller) {
+	anna, ben := c.id("anna"), c.id("ben")
+	c.run("record link "+anna+" "+ben, "APPLIED")
+	c.run("record object "+anna+" recommendations", "APPLIED")
+	c.wantReason(ben, "recommendations", "OBJECTED")
+
+	c.run("record unlink "+anna+" "+ben, "APPLIED")
+	c.wantReason(ben, "recommendations", "LEGITIMATE_INTEREST")
+	c.wantReason(anna, "recommendations", "OBJECTED")
 }
 
 func recordUses(c *checklistCaller) {
