@@ -275,7 +275,7 @@ func isRetryable(err error, write *store.WriteCommand, isUncertain bool) bool {
 // onlyBlocks reports whether write contains only blocking events. It returns false for nil.
 func onlyBlocks(write *store.WriteCommand) bool { return write != nil && write.OnlyDenies() }
 
-// explainRestoring adds the restore's progress and advice to an ErrRestoring. write is nil unless
+// explainRestoring adds the restore's progress to an ErrRestoring. write is nil unless
 // the command is a write.
 func (p *Pipeline) explainRestoring(refusal error, write *store.WriteCommand) error {
 	// If even blocking events were rejected, the restore's buffer for them is full.
@@ -283,12 +283,8 @@ func (p *Pipeline) explainRestoring(refusal error, write *store.WriteCommand) er
 		return p.withRestoreProgress(refusal, "nothing more is written")
 	}
 
-	err := p.withRestoreProgress(refusal, "only blocking events such as withdrawals are written")
-	if !write.HasDenials() {
-		return err
-	}
-	return apierrors.WithText(err, err.Error()+
-		". Meanwhile, send the blocking events of this write separately")
+	return p.withRestoreProgress(refusal,
+		"a write is accepted only if all its events are blocking events, such as withdrawals")
 }
 
 // withRestoreProgress adds the progress to ErrRestoring. accepted describes which writes are still
