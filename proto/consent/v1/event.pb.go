@@ -46,7 +46,7 @@ const (
 	EventKind_EVENT_KIND_WITHDRAWN EventKind = 5
 	// The person objected. Art. 21 GDPR.
 	EventKind_EVENT_KIND_OBJECTED EventKind = 6
-	// The person revoked an objection.
+	// The person lifted an objection.
 	EventKind_EVENT_KIND_OBJECTION_LIFTED EventKind = 7
 	// The consent is invalid because it failed an audit, or was pre-ticked, implied or bought.
 	EventKind_EVENT_KIND_INVALIDATED EventKind = 8
@@ -242,7 +242,7 @@ func (Method) EnumDescriptor() ([]byte, []int) {
 type ObjectionKind int32
 
 const (
-	// The person didn't specify a kind, so the objection or its revocation covers all kinds.
+	// The person didn't specify a kind, so the objection or its lifting event covers all kinds.
 	ObjectionKind_OBJECTION_KIND_UNSPECIFIED ObjectionKind = 0
 	// Direct marketing, including profiling for it. Art. 21(2) GDPR.
 	ObjectionKind_OBJECTION_KIND_MARKETING ObjectionKind = 1
@@ -423,7 +423,7 @@ type Evidence struct {
 	// Where the event came from, such as "checkout" or "crm-import-2024". Up to 256 bytes.
 	Source string `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
 	// Where the proof is stored, such as "forms/8812". Up to 512 bytes. It names one submission, so a
-	// consent, confirmation or revocation that repeats it applies from its first use.
+	// consent, confirmation or lifting event that repeats it applies from its first use.
 	Reference string `protobuf:"bytes,5,opt,name=reference,proto3" json:"reference,omitempty"`
 	// The importer made the reference up, for example one for a whole list, so the event applies from
 	// its own time. Only the import of a file honors this field. ListEvents sets it on such an event
@@ -506,8 +506,8 @@ func (x *Evidence) GetSharedReference() bool {
 }
 
 // Scope selects the permissions that an event applies to, as the union of its lists. A blocking
-// event with an empty scope applies to all permissions. An event that revokes a blocking event is
-// rejected if its scope is empty: list what it revokes, or set everything.
+// event with an empty scope applies to all permissions. A lifting event is rejected if its scope is
+// empty: list what it lifts, or set everything.
 type Scope struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 64 permissions, such as "recommendations/web".
@@ -776,7 +776,8 @@ func (x *Attributes) GetLastSale() string {
 
 // Retraction identifies an event that was recorded by mistake. The record is recomputed as if the
 // event had never happened. An identical event that arrives later, for example when the same file
-// is imported again, is also ignored.
+// is imported again, is also ignored. The exception is a dated opt-out that doesn't come from a
+// file: it applies again, unless it is an erasure or a retry with the same request id.
 type Retraction struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The event's revision, from ListEvents or from the write that recorded it. Unset in the history
@@ -866,10 +867,10 @@ type Event struct {
 	Subject string                 `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
 	Kind    EventKind              `protobuf:"varint,2,opt,name=kind,proto3,enum=consent.v1.EventKind" json:"kind,omitempty"`
 	// When the event happened, with millisecond resolution. Required in imports; otherwise it
-	// defaults to the leader's current time. A future time is clamped to the leader's.
+	// defaults to the leader's current time. A consent or a lifting event gets the time in the
+	// write's request_id instead. A future time is clamped to the leader's.
 	//
 	// If an event that can allow something is happening now, send the current time and set stamped.
-	// Otherwise, a delayed request could override a later opt-out.
 	OccurredAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=occurred_at,json=occurredAt,proto3" json:"occurred_at,omitempty"`
 	// The permissions that the event applies to. The kinds granted, requested, confirmed,
 	// evidence_added and used require a list of permissions. An attributes_set event that sets only
@@ -877,7 +878,7 @@ type Event struct {
 	// them.
 	//
 	// For objection_lifted, deliverable and grounds_recorded, list the affected permissions, purposes
-	// or channels, or set everything. If the scope is unset, these events revoke every blocking event
+	// or channels, or set everything. If the scope is unset, these events lift every blocking event
 	// of the corresponding kind. If it is set but empty, they are rejected.
 	Scope    *Scope    `protobuf:"bytes,4,opt,name=scope,proto3" json:"scope,omitempty"`
 	Evidence *Evidence `protobuf:"bytes,5,opt,name=evidence,proto3" json:"evidence,omitempty"`

@@ -52,7 +52,7 @@ type PermissionServiceClient interface {
 	// order. A check without any permission fails the whole call. The response to a large batch
 	// exceeds gRPC's default limit of 4 MiB, so configure your client to accept 32 MiB.
 	BatchCheck(ctx context.Context, in *BatchCheckRequest, opts ...grpc.CallOption) (*BatchCheckResponse, error)
-	// CheckSegment decides one permission for an audience of any size. The first message specifies
+	// CheckSegment decides one permission for a segment of any size. The first message specifies
 	// the check. Each later message is a chunk of ids, and gets one response, in order.
 	CheckSegment(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[CheckSegmentRequest, CheckSegmentResponse], error)
 	// StreamCheck multiplexes many checks over one stream. Responses carry the correlation id of
@@ -178,7 +178,7 @@ type PermissionServiceServer interface {
 	// order. A check without any permission fails the whole call. The response to a large batch
 	// exceeds gRPC's default limit of 4 MiB, so configure your client to accept 32 MiB.
 	BatchCheck(context.Context, *BatchCheckRequest) (*BatchCheckResponse, error)
-	// CheckSegment decides one permission for an audience of any size. The first message specifies
+	// CheckSegment decides one permission for a segment of any size. The first message specifies
 	// the check. Each later message is a chunk of ids, and gets one response, in order.
 	CheckSegment(grpc.BidiStreamingServer[CheckSegmentRequest, CheckSegmentResponse]) error
 	// StreamCheck multiplexes many checks over one stream. Responses carry the correlation id of

@@ -281,11 +281,12 @@ type WriteEventsRequest struct {
 	// and events returns the original result without writing again, and one with different events
 	// fails. If empty, the server generates an id, so a retry is a new write.
 	//
-	// A consent or revocation without occurred_at gets the time in this id. A consent with neither
+	// A consent or lifting event without occurred_at gets the time in this id. A consent with neither
 	// doesn't override an opt-out.
 	//
 	// Any UUID is accepted with validate_only, or if all events are blocking events other than
-	// ERASED. A retry may write such events again, which is harmless.
+	// ERASED. A retry may write such events again, and one without occurred_at then cancels a consent
+	// that was given in between.
 	RequestId string   `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	Events    []*Event `protobuf:"bytes,3,rep,name=events,proto3" json:"events,omitempty"`
 	// Validate the events and return their effects, without writing anything.
@@ -423,8 +424,8 @@ type WriteEventsResponse struct {
 	// records such an event again, unless it is an erasure, is undated, or is part of a retry. If it
 	// is real, write it again with a new evidence.source.
 	StillRetracted []*StillRetracted `protobuf:"bytes,12,rep,name=still_retracted,json=stillRetracted,proto3" json:"still_retracted,omitempty"`
-	// Up to 100 consents, renewals, confirmations and revocations that were ignored. An event that is
-	// resent unchanged isn't listed.
+	// Up to 100 consents, renewals, confirmations and lifting events that were ignored. An event that
+	// is resent unchanged isn't listed.
 	IgnoredConsents []*IgnoredConsent `protobuf:"bytes,13,rep,name=ignored_consents,json=ignoredConsents,proto3" json:"ignored_consents,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1161,8 +1162,8 @@ func (x *LaterConsent) GetGivenAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// IgnoredConsent is a consent, a confirmation or a revocation that doesn't have the effect that its
-// sender expects. A revocation has no permission.
+// IgnoredConsent is a consent, a confirmation or a lifting event that doesn't have the effect that
+// its sender expects. A lifting event has no permission.
 type IgnoredConsent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The index of the event in the request or row. For a signal, it is the index in recorded.
@@ -1292,8 +1293,8 @@ func (x *StillRetracted) GetOccurredAt() *timestamppb.Timestamp {
 
 // UncoveredName is a name that no policy declares. An event with such a name is accepted, because
 // blocking events are never rejected, and takes effect once a policy declares the name. The old
-// name of a renamed channel isn't reported for an opt-out or its revocation, because these apply to
-// the new name.
+// name of a renamed channel isn't reported for an opt-out or its lifting event, because these apply
+// to the new name.
 type UncoveredName struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "tenant", "permission", "purpose" or "channel". If the tenant has no policy, only the tenant is
@@ -2504,7 +2505,7 @@ func (x *UndoImportResponse) GetAllChecksCompared() bool {
 type CountRecordsRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Tenant string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
-	// 1 to 1,000 ids, such as a sample of an audience.
+	// 1 to 1,000 ids, such as a sample of a segment.
 	Subjects      []string `protobuf:"bytes,2,rep,name=subjects,proto3" json:"subjects,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
