@@ -38,7 +38,7 @@ func (d Deletion) Covers(createdAt time.Time) bool {
 }
 
 // CheckDeletion returns which stored data to delete, by the rule in docs/deleting-profiles.md. In
-// doubt, it keeps the data. It sees every acknowledged write, and never uses the near cache.
+// doubt, it keeps the data. It sees every acknowledged write, and never uses the in-process cache.
 //
 // customers yields ids with their aliases, such as cookies, and may repeat an id. It is read into
 // memory first. Each distinct id and alias then gets one Deletion, in order of appearance. A

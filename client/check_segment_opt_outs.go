@@ -46,8 +46,8 @@ type OptOutChunk struct {
 // subject without one may still be denied.
 //
 // Only the Permission and the Consistency of the Segment apply. Subjects are read and retried as in
-// CheckSegment, and the near cache is never used. An error ends the sequence, and comes with an
-// empty chunk. It is consent.ErrUpgrade if a replica or sidecar is too old for this call.
+// CheckSegment, and the in-process cache is never used. An error ends the sequence, and comes with
+// an empty chunk. It is consent.ErrUpgrade if a replica or sidecar is too old for this call.
 func (c *Client) OptOutTimes(
 	ctx context.Context, s Segment, subjects iter.Seq[string],
 ) iter.Seq2[OptOutChunk, error] {

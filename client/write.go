@@ -54,10 +54,10 @@ func (e *WriteError) Unwrap() []error {
 // Write atomically writes 1 to 5,000 events for up to 1,000 ids of one tenant, and returns once
 // they are durable.
 //
-// If WaitFor is EVERYWHERE, it also waits until no replica, sidecar or near cache can answer from
-// an older state. That wait lasts for the staleness bound, and is added to WithWriteTimeout, but
-// not to the context's deadline. The tenant defaults to the client's. Later checks by this client
-// reflect the write.
+// If WaitFor is EVERYWHERE, it also waits until no replica, sidecar or in-process cache can answer
+// from an older state. That wait lasts for the staleness bound, and is added to WithWriteTimeout,
+// but not to the context's deadline. The tenant defaults to the client's. Later checks by this
+// client reflect the write.
 //
 // Opt-outs are the exception to atomicity. If the server rejects the write, for example because of
 // an invalid consent or a full disk, it still records the valid opt-outs. The error says so, and

@@ -94,7 +94,7 @@ func ignoredText(kind event.Kind, cause rules.IgnoredCause) string {
 		return "the confirmation is ignored, because its reference belongs to an earlier sign-up " +
 			"or confirmation: if the person has confirmed the latest sign-up, send its reference"
 	case kind.Lifts():
-		return "the revocation is ignored, because its reference was already used before an " +
+		return "the lifting event is ignored, because its reference was already used before an " +
 			"opt-out or another blocking event: if it is new, send a new reference"
 	case cause == rules.MissingTime:
 		return "the consent is ignored, because it has no time, and so may be older than the " +

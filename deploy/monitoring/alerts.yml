@@ -670,7 +670,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.job }}: {{ if eq $labels.cause "erasure" }}about {{ $value | printf "%.0f" }} ids were erased
-            {{- else if eq $labels.cause "revocation" }}about {{ $value | printf "%.0f" }} events may have revoked opt-outs
+            {{- else if eq $labels.cause "revocation" }}about {{ $value | printf "%.0f" }} events may have lifted opt-outs
             {{- else if eq $labels.cause "tenant_removal" }}a tenant was removed or purged
             {{- else if eq $labels.cause "drop_denials" }}a restore discarded the opt-outs since its backup
             {{- else }}an import was undone{{ end }} in the last hour

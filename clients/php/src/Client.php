@@ -95,7 +95,7 @@ interface Client
     public function sendComparisons(): void;
 
     /**
-     * Yields the allowed subjects of an audience of any size. It rechecks when the answers expire,
+     * Yields the allowed subjects of a segment of any size. It rechecks when the answers expire,
      * or after a write by this client. Subjects without an id are skipped, and counted in
      * $withoutId.
      *

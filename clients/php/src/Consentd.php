@@ -415,7 +415,7 @@ final class Consentd implements ExtendedClient
     /** @return array<string, mixed> */
     private static function event(mixed $subject, string $kind, array $permissions): array
     {
-        // An empty scope, unlike a missing one, makes the server refuse to revoke all opt-outs.
+        // An empty scope, unlike a missing one, makes the server refuse to lift all opt-outs.
         return [
             'subject' => Ids::subjectOf($subject), 'kind' => 'EVENT_KIND_' . strtoupper($kind),
             'scope' => ['permissions' => $permissions],

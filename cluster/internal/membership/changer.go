@@ -266,7 +266,7 @@ func (c *Changer) add(
 func (c *Changer) admit(existing *health.Member, request *peerv1.ChangeMembershipRequest) error {
 	id := request.GetNodeId()
 	if !peernet.ValidNodeID(id) || request.GetAddress() == "" {
-		return nodeerr.Refuse("invalid member %q at %q: expected an address and an id of 1 to 64 "+
+		return nodeerr.Refuse("invalid replica %q at %q: expected an address and an id of 1 to 64 "+
 			"letters, digits, dots, hyphens or underscores", id, request.GetAddress())
 	}
 
@@ -479,7 +479,7 @@ func checkAdd(existing *health.Member, add *peerv1.ChangeMembershipRequest) erro
 		// The request comes from the running member itself.
 		return nil
 	case existing.Report != nil:
-		return nodeerr.Refuse("duplicate node id %s: the member at %s already uses it, so give "+
+		return nodeerr.Refuse("duplicate node id %s: the replica at %s already uses it, so give "+
 			"the replica at %s another --node-id", existing.ID, existing.Address,
 			add.GetAddress())
 	case existing.Voter && !add.GetBound():

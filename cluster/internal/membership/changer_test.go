@@ -354,7 +354,7 @@ func TestMembershipRefusals(t *testing.T) {
 		{"unknown member", 1, "REMOVE", "n9", nil, consent.ErrUnknownMember,
 			`expected one of l1, n1, got "n9"`},
 		{"unknown learner", 1, "PROMOTE", "n9", nil, consent.ErrUnknownMember, `got "n9"`},
-		{"no id", 1, "ADD", "", nil, consent.ErrMembership, "invalid member"},
+		{"no id", 1, "ADD", "", nil, consent.ErrMembership, "invalid replica"},
 		{"no change", 1, "NONE", "L", nil, consent.ErrMembership, "doesn't support the change"},
 	} {
 		t.Run(test.name, func(t *testing.T) {

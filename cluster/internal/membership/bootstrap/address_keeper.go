@@ -199,7 +199,7 @@ func (k *AddressKeeper) registerAtJoinAddresses(ctx context.Context) error {
 	clusterID := b.dir.Binding().ClusterID
 	members := ofCluster(seen.inState(peerv1.NodeState_NODE_STATE_MEMBER), clusterID)
 	if len(members) == 0 {
-		return fmt.Errorf("no cluster member is reachable%s", seen.probeErrors())
+		return fmt.Errorf("no replica of the cluster is reachable%s", seen.probeErrors())
 	}
 
 	// These members may have moved too. Raft needs their new addresses to elect a leader, and only

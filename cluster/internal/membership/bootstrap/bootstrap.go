@@ -36,8 +36,8 @@ var (
 	// ErrForming is returned when a replica can neither bootstrap a cluster with the replicas that
 	// it finds nor join theirs.
 	ErrForming = errors.New("failed to create or join a cluster")
-	// ErrOutdatedPeer is returned when a running member is older than the last release.
-	ErrOutdatedPeer = errors.New("a running member is too old for this version")
+	// ErrOutdatedPeer is returned when a running replica is older than the last release.
+	ErrOutdatedPeer = errors.New("a running replica is too old for this version")
 )
 
 // Bootstrapper binds a replica to a cluster, and serves discovery requests from other replicas. It

@@ -34,7 +34,7 @@ func (b *Bootstrapper) Join(ctx context.Context, addresses []string) (clusterID 
 	}
 	members := seen.inState(peerv1.NodeState_NODE_STATE_MEMBER)
 	if len(members) == 0 {
-		return "", fmt.Errorf("%w (no cluster member is reachable at %s%s)", consent.ErrNoLeader,
+		return "", fmt.Errorf("%w (no replica is reachable at %s%s)", consent.ErrNoLeader,
 			strings.Join(addresses, ", "), seen.probeErrors())
 	}
 
@@ -202,7 +202,7 @@ func (b *Bootstrapper) CheckClusterID(ctx context.Context) error {
 	foreign := answers[i]
 	return fmt.Errorf("%w: %s belongs to cluster %s, but --join address %s belongs to cluster "+
 		"%s. If that address is wrong, correct --join. %s. Otherwise, this replica has to join "+
-		"the running cluster. %s. If 'consentd cluster status' lists %s, remove that member "+
+		"the running cluster. %s. If 'consentd cluster status' lists %s, remove that replica "+
 		"before the start", datadir.ErrUnusable, b.dir.Path(), own, foreign.api,
 		foreign.GetClusterId(), repair.OtherCluster(foreign.api),
 		repair.MergeFirst(b.options.MergeCommand), b.dir.NodeID())

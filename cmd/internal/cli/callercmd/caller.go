@@ -78,7 +78,7 @@ certificate that contains the given name (mTLS).
 Roles:
   check-only    only run checks
   check         run checks, and call RecordUses
-  forms         record forms, opt-outs, links and consent strings, but revoke no opt-out
+  forms         record forms, opt-outs, links and consent strings, but lift no opt-out
   record        record and import events, except erasures, and undo imports
   refuse        record only blocking events, such as withdrawals and objections
   read          read records, histories, explanations and policies

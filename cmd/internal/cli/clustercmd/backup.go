@@ -33,8 +33,8 @@ The backup doesn't contain the pseudonym key, so keep a copy of the key separate
 is in the replica's data directory, the command writes FILE, prints the commands that move the key,
 and exits with 1. With standard output or a pipe, it prints them and exits with 0.
 
-Use --data-dir to back up a stopped replica, which requires its pseudonym key. The output then
-reports which writes may be missing.`,
+Use --data-dir to back up a stopped replica, which may require its pseudonym key. The output
+then reports which writes may be missing.`,
 		Example: `  consentd cluster backup consentd-2026-01-10.backup
   set -o pipefail
   consentd cluster backup - | age -r "$RECIPIENT" > consentd.backup.age`,

@@ -19,7 +19,7 @@ import (
 
 // NewCommand returns the cluster command.
 func NewCommand(c *cli.Context) *cobra.Command {
-	group := cli.NewGroup("cluster", "Manage a cluster: members, backups, restores",
+	group := cli.NewGroup("cluster", "Manage a cluster: replicas, backups, restores",
 		newClusterStatusCommand(c), newClusterSetCommand(c), newClusterRemoveCommand(c),
 		newClusterBackupCommand(c), newClusterRestoreCommand(c), newClusterInspectCommand(c),
 		newClusterMergeCommand(c), newClusterForceNewCommand(c),
@@ -28,14 +28,14 @@ func NewCommand(c *cli.Context) *cobra.Command {
 			Use:   "join ADDR ...",
 			Short: "Join a new replica to a cluster",
 			Long: `Join a replica that was started without --join to an existing cluster. Set
---addr to the new replica, and pass the --listen addresses of existing members as arguments. One
-reachable member is enough.`,
+--addr to the new replica, and pass the --listen addresses of existing replicas as arguments. One
+reachable replica is enough.`,
 			Example: "  consentd cluster join 10.0.0.1:7433 10.0.0.2:7433 --addr 10.0.0.4:7433",
 			Args: func(_ *cobra.Command, args []string) error {
 				if len(args) == 0 {
-					return cli.UsageErrorf("expected the --listen addresses of one or more members")
+					return cli.UsageErrorf("expected the --listen addresses of one or more replicas")
 				}
-				return cli.CheckAddresses("a member", strings.Split(strings.Join(args, ","), ","))
+				return cli.CheckAddresses("a replica", strings.Split(strings.Join(args, ","), ","))
 			},
 		}, func(ctx context.Context, s clusterService, args []string) (any, string, error) {
 			peers := strings.Split(strings.Join(args, ","), ",")
@@ -102,7 +102,7 @@ replica's address; and 'inspect' and 'force-new', which run without a server.`
 	return group
 }
 
-var oneMember = cli.ExactArgs(1, "expected one member id: 'consentd cluster status' lists them")
+var oneMember = cli.ExactArgs(1, "expected one node id: 'consentd cluster status' lists them")
 
 func newClusterSetCommand(c *cli.Context) *cobra.Command {
 	var maxStaleness time.Duration

@@ -111,7 +111,7 @@ func (m *merge) identifyCluster(ctx context.Context) (string, error) {
 		return "", err
 	}
 	if now.GetClusterId() == "" {
-		return "", fmt.Errorf("%s isn't in a cluster yet: set --addr to a running member",
+		return "", fmt.Errorf("%s isn't in a cluster yet: set --addr to a running replica",
 			m.c.Addr)
 	}
 	return now.GetClusterId(), nil

@@ -24,16 +24,16 @@ func newClusterStatusCommand(c *cli.Context) *cobra.Command {
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show members and their health",
-		Long: `Show the cluster's members and their health, as seen by the replica at --addr. A
-member that this replica can't reach is shown as unhealthy, with no last contact.
+		Short: "Show replicas and their health",
+		Long: `Show the cluster's replicas and their health, as seen by the replica at --addr. A
+replica that this one can't reach is shown as unhealthy, with no last contact.
 
 If you pass several comma-separated replicas to --addr, the output also lists those that don't
 respond or that have a different view of the cluster.
 
-By default, the exit code is 0 regardless of the members' health. With --wait-healthy, which is
+By default, the exit code is 0 regardless of the replicas' health. With --wait-healthy, which is
 useful between the steps of a rolling upgrade, the command exits with 0 once there is a leader, all
-members are healthy, and every new replica votes, unless it is meant to stay a learner. It exits
+replicas are healthy, and every new replica votes, unless it is meant to stay a learner. It exits
 with 1 after --wait-timeout or, if that isn't set, after a minute in which no replica has made
 progress starting up or catching up.`,
 		Example: `  consentd cluster status
@@ -56,7 +56,7 @@ progress starting up or catching up.`,
 		}),
 	}
 	cmd.Flags().BoolVar(&waits, "wait-healthy", false,
-		"wait until all members are healthy, and exit with 1 on timeout")
+		"wait until all replicas are healthy, and exit with 1 on timeout")
 	cmd.Flags().DurationVar(&wait, "wait-timeout", 0,
 		"timeout for --wait-healthy (default: 1m without progress on any replica)")
 	return cmd

@@ -349,7 +349,7 @@ func TestReplayedUndatedEvents(t *testing.T) {
 	const crm, ticket, page = " --source crm", " --proof tickets/1", " newsletter/phone"
 	for _, tt := range []struct{ name, first, since, effect, says string }{
 		{"a lifted objection", "lift-objection anna" + page + ticket, "object anna" + page,
-			"SUPERSEDED", "the revocation is ignored"},
+			"SUPERSEDED", "the lifting event is ignored"},
 		{"a lifted objection, alone", "lift-objection ben" + page + ticket, "set ben business=true",
 			"UNCHANGED", " is already recorded. To record a new one, add its own --proof"},
 		{"one of two facts", "set carla country=DE business=true" + crm, "set carla country=PL",

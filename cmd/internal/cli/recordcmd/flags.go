@@ -76,7 +76,7 @@ func (f *recordFlags) add(cmd *cobra.Command, v verb) {
 			"mark the consent as explicit (Art. 9(2)(a), 22(2)(c) GDPR)")
 	case consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED:
 		flags.BoolVar(&f.marketing, "marketing", false,
-			"revoke only an objection to direct marketing; same as objection=marketing (default: "+
+			"lift only an objection to direct marketing; same as objection=marketing (default: "+
 				"all kinds)")
 	case consentv1.EventKind_EVENT_KIND_OBJECTED:
 		flags.BoolVar(&f.marketing, "marketing", false,

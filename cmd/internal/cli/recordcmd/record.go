@@ -63,7 +63,7 @@ func verbs() []verb {
 				subject + " objection=profiling --all",
 			}},
 		{"lift-objection", consentv1.EventKind_EVENT_KIND_OBJECTION_LIFTED, anyScope,
-			"Record that the person revoked an objection", []string{permission + request}},
+			"Record that the person lifted an objection", []string{permission + request}},
 		{"invalidate", consentv1.EventKind_EVENT_KIND_INVALIDATED, anyScope,
 			"Mark a consent as invalid, for example after an audit", []string{permission}},
 		{"evidence", consentv1.EventKind_EVENT_KIND_EVIDENCE_ADDED, permissionsOnly,

@@ -161,7 +161,7 @@ func newUnlinkCommand(c *cli.Context, v verb) *cobra.Command {
 		Short: v.short,
 		Long: `Unlink an id from a person's other ids, or retract a mistaken link. Pass SUBJECT
 alone if the person no longer uses that id, such as an old phone number. The other ids stay linked
-to each other. Existing opt-outs still apply to all formerly linked ids, until they are revoked
+to each other. Existing opt-outs still apply to all formerly linked ids, until they are lifted
 under the id that they were recorded for.
 
 If the id is reassigned to someone else, record 'invalidate --all' first, and unlink the id within

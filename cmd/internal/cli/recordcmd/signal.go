@@ -52,7 +52,7 @@ it refuses device access, it also refuses the permissions that have terminal_equ
 hash of the string is stored.
 
 Global Privacy Control and "do not sell" signals (CCPA) are recorded as an objection to each
-permission that honors them (the key gpc). A TC string never revokes that objection.
+permission that honors them (the key gpc). A TC string never lifts that objection.
 
 An unreadable string records nothing. The error has a 'record object' command to run if the person
 opted out.`,
@@ -421,7 +421,7 @@ func reportStillDenied(
 	}
 	if len(silent) > 0 {
 		c.Messagef("consentd: an earlier opt-out still applies to %s, and the consent string "+
-			"doesn't override it. If the person revoked the opt-out, run 'consentd record "+
+			"doesn't override it. If the person lifted the opt-out, run 'consentd record "+
 			"lift-objection' with --proof or --at", joinNames(silent))
 	}
 	return agreed

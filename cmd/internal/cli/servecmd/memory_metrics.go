@@ -9,7 +9,7 @@ import (
 func memoryMetrics(s cluster.Stats) []daemon.Metric {
 	return []daemon.Metric{
 		{"memory_full", "Whether this replica is the leader and rejects all writes except " +
-			"blocking events because a member is low on memory (1 for yes, 0 for " +
+			"blocking events because a replica is low on memory (1 for yes, 0 for " +
 			"no).", s.MemoryFull},
 		{"memory_too_small_for_restore", "Whether memory is too small to hold two copies of the " +
 			"records, which a restore requires (1 for yes, 0 for no).", s.MemoryTooSmallForRestore},

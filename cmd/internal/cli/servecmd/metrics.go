@@ -29,9 +29,9 @@ func nodeMetrics(s cluster.Stats, clusterID string) []daemon.Metric {
 			"until the replica belongs to a cluster.", daemon.ClusterID(clusterID)},
 		{"members", "Number of replicas in the cluster.", s.Members},
 		{"voters", "Number of voters in the cluster.", s.Voters},
-		{"member_stopped", "Whether a member has stopped itself and reported a reason, which " +
+		{"member_stopped", "Whether a replica has stopped itself and reported a reason, which " +
 			"'consentd cluster status' shows (1 for yes, 0 for no).", s.Stopped},
-		{"member_has_last_copy", "Whether a stopped member may hold the only copy of " +
+		{"member_has_last_copy", "Whether a stopped replica may hold the only copy of " +
 			"acknowledged writes (1 for yes, 0 for no).", s.LastCopy},
 		{"warning", "A constant 1 for each warning that 'consentd cluster status' shows for this " +
 			"replica, up to 20 series.",

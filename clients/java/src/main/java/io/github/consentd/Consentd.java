@@ -173,11 +173,11 @@ public final class Consentd implements AutoCloseable, Serializable {
   }
 
   /**
-   * Filters an audience of any size while you iterate. It checks 5,000 ids at a time, and rechecks
+   * Filters a segment of any size while you iterate. It checks 5,000 ids at a time, and rechecks
    * expired answers, so it skips anyone who withdraws during the job.
    *
    * <p>The iterator retries each request for {@link Builder#segmentTimeout}, and then throws {@link
-   * ConsentdException}. An outage therefore never looks like an empty audience.
+   * ConsentdException}. An outage therefore never looks like an empty segment.
    *
    * @param permission a permission of the policy
    * @param subjects the ids. Invalid ones are skipped, and counted in {@link #withoutId}.

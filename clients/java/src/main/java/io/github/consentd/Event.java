@@ -27,7 +27,7 @@ public final class Event {
     WITHDRAWN,
     /** The person objected. The field {@code objection} says to what. */
     OBJECTED,
-    /** The person revoked an objection. */
+    /** The person lifted an objection. */
     OBJECTION_LIFTED,
     /** A consent was found to be invalid. */
     INVALIDATED,
@@ -37,7 +37,7 @@ public final class Event {
     USED,
     /** The person never wants advertising again. */
     SUPPRESSED,
-    /** The person revoked a suppression. */
+    /** The person lifted a suppression. */
     UNSUPPRESSED,
     /** The address bounced. */
     UNDELIVERABLE,
@@ -181,7 +181,7 @@ public final class Event {
       throw new ConsentdException("INVALID_ARGUMENT", Subject.INVALID_ID);
     }
 
-    // An empty scope, unlike a missing one, makes the server refuse to revoke all opt-outs.
+    // An empty scope, unlike a missing one, makes the server refuse to lift all opt-outs.
     Map<String, Object> plain = Json.object("subject", subject, "kind", "EVENT_KIND_" + kind,
         "scope", Map.of("permissions", List.of()));
     plain.putAll(fields);
