@@ -106,9 +106,10 @@ in the policy is checked. A check records nothing.
 Use --also to pass the person's aliases. An opt-out applies if it was recorded under any of the
 ids, but a consent applies only if it was recorded under SUBJECT.
 
-Consent strings and Global Privacy Control apply to purposes that have tcf or gpc in the policy. A
-string that refuses device access also denies purposes that have terminal_equipment. If you pass
-several vendors, the answer is ALLOW only if all of them are allowed.
+A TC string applies to purposes that have tcf in the policy. A string that refuses device access
+also denies purposes that have terminal_equipment. Global Privacy Control and the opt-outs in a GPP
+string deny purposes that have gpc: objection, which is the default with profiling_for_marketing. If
+you pass several vendors, the answer is ALLOW only if all of them are allowed.
 
 Use --at to see the answer that a check would have returned at a past time. Backdated events that
 were recorded after that time are listed separately. If the tenant had no policy yet, the newest

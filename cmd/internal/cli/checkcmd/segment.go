@@ -222,7 +222,7 @@ func writeEmptySegment(
 // archiveExtensions belong to formats that have a header even if they contain no data.
 var archiveExtensions = strings.Fields(".gz .gzip .tgz .zip .xlsx .xlsm .bz2 .xz .zst .7z .tar")
 
-// validateEmptyInput returns an error unless files of zero bytes may pass for an empty audience. A
+// validateEmptyInput returns an error unless files of zero bytes may pass for an empty segment. A
 // failed export leaves such a file too.
 func (f *segmentFlags) validateEmptyInput() error {
 	for _, path := range f.in {
@@ -257,7 +257,7 @@ func probePermission(ctx context.Context, c *cli.Context, permission string) err
 	})
 }
 
-// checkedNobody reports whether the output would pass for an audience in which everybody is denied,
+// checkedNobody reports whether the output would pass for a segment in which everybody is denied,
 // although no id could be checked. An output with a decision per row shows the difference itself.
 func (s *segment) checkedNobody() bool {
 	return s.out.Unusable == s.out.Subjects && s.hasUnusableID && s.format != decisionsCSV

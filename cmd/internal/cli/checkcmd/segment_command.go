@@ -86,7 +86,7 @@ func (f *segmentFlags) validateFormat() error {
 	case f.keepColumns && isAll:
 		return cli.UsageErrorf("--keep-columns writes only the allowed rows: omit it or --only all")
 	case f.format() == allowedCSV && f.only == "":
-		// Neither default is safe, because the file may become an audience or a suppression list.
+		// Neither default is safe, because the file may become a segment or a suppression list.
 		return cli.UsageErrorf("choose the rows of %s: add --only allow for the allowed ids, "+
 			"--keep-columns for their whole rows, or --only all for every id with its decision",
 			cli.OneLine(f.out))
@@ -141,8 +141,14 @@ func (f *segmentFlags) warnOfJSONName(c *cli.Context) {
 	}
 }
 
+// unknownIDsHelp is the paragraph about --new-ids in the help of segment and watch.
+const unknownIDsHelp = `A wrong column or id format makes every person unknown, and a legitimate
+interest allows unknown people. So the command fails if 100 or more ids are all allowed, and the
+tenant has records, but none for a sample of up to 1,000 of the ids or their aliases. Add --new-ids
+if the format is right.`
+
 // segmentHelp is the long help of the segment command.
-const segmentHelp = `Filter an audience by checking one permission for each id. The input has one id
+const segmentHelp = `Filter a segment by checking one permission for each id. The input has one id
 per line, or is CSV, JSON Lines or a workbook whose id column is named by --column. Text may be
 gzipped. --in takes a file or a directory, and can be repeated.
 
@@ -158,10 +164,15 @@ With --keep-columns, CSV stays CSV and JSON Lines stays JSON Lines, whatever the
 input files must have the same format and header. In CSV, ids and other cells that a spreadsheet
 would evaluate as formulas are escaped with an apostrophe, and a warning counts them.
 
-If the input has ids but no row is usable, the command fails and leaves --out unchanged, except with
---only all. It also fails if 100 or more rows are all allowed, although no sampled id has a record:
-see --new-ids. An input of zero bytes suggests a failed export, so it fails unless the output has
-only allowed people.
+A failed run leaves --out unchanged, except as described for --deletions. A run succeeds even if
+everybody is denied or every id is empty, so check the output for rows. If the input has ids but no
+row is usable, the command fails, except with --only all.
+
+A file of zero bytes suggests a failed export. If the output lists only allowed people, the command
+writes no ids, and warns. With any other output, it fails. An archive or workbook of zero bytes
+always fails, and so does empty standard input.
+
+` + unknownIDsHelp + `
 
 With -o json or -o yaml, standard output has only the summary, and the rows or ids go to --out.
 
@@ -192,9 +203,9 @@ func NewSegmentCommand(c *cli.Context) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "segment PERMISSION",
-		Short: "Filter an audience by one permission",
+		Short: "Filter a segment by one permission",
 		Long:  segmentHelp,
-		Example: `  consentd segment recommendations/web --in audience.txt --out allowed.txt
+		Example: `  consentd segment recommendations/web --in ids.txt --out allowed.txt
   consentd segment recommendations/web --in users.csv --column user_id --keep-columns --out kept.csv
   consentd segment recommendations/web --in users.csv --column user_id --only all --out decided.csv
   consentd segment recommendations/web --in export/ --column user_id --only allow --out allowed.csv

@@ -33,7 +33,7 @@ func NewWatchCommand(c *cli.Context) *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "watch PERMISSION",
-		Short: "Stream the answers for an audience as they change",
+		Short: "Stream the answers for a segment as they change",
 		Long: `Print the current answer for each id in a file, then stream changes. An answer can
 change because of an event such as a withdrawal, the passage of time, or a new policy.
 
@@ -44,9 +44,8 @@ denied during an interruption and after the command exits.
 If people have several ids, pass the alias columns with --also-column. An opt-out under any of a
 person's ids applies.
 
-A list of 100 or more ids is refused if all are allowed, although no sampled id has a record: see
---new-ids.`,
-		Example: `  consentd watch recommendations/web --ids audience.txt
+` + unknownIDsHelp,
+		Example: `  consentd watch recommendations/web --ids ids.txt
   set -o pipefail
   consentd watch newsletter/email --ids users.csv --column email -o ndjson | ./update-mailing-tool`,
 		Args: cli.ExactArgs(1, "expected one permission, such as newsletter/email"),
@@ -132,7 +131,7 @@ func runWatch(
 	return c.DescribePermissionError(ctx, err, permission)
 }
 
-// watchCacheBytes is the minimum size of a near cache. The watcher caches no records.
+// watchCacheBytes is the minimum size of an in-process cache. The watcher caches no records.
 const watchCacheBytes = 16 << 20
 
 // run prints all answers and then their changes, and restarts after each interruption. It returns
@@ -155,7 +154,7 @@ func (w *watcher) run(ctx context.Context, timeout time.Duration) error {
 			return err
 		}
 
-		// After lost writes, the near cache is ready, and follow fails again at once.
+		// After lost writes, the in-process cache is ready, and follow fails again at once.
 		if err := ctxsleep.For(ctx, watchInterval); err != nil {
 			return err
 		}
@@ -165,7 +164,7 @@ func (w *watcher) run(ctx context.Context, timeout time.Duration) error {
 	}
 }
 
-// waitReady blocks until the near cache has caught up with all writes that precede the call. A zero
+// waitReady blocks until the cache has caught up with all writes that precede the call. A zero
 // timeout means no limit.
 func (w *watcher) waitReady(ctx context.Context, timeout time.Duration) error {
 	for began := time.Now(); ; {

@@ -18,9 +18,9 @@ import (
 
 // watcher keeps the answers for a list of subjects up to date.
 //
-// The watcher uses the SDK's near cache only to learn which buckets of subjects have changed. It
-// caches no records: replicas answer all checks, and return each subject's bucket. Memory use is 5
-// bytes per subject, plus the id and its aliases.
+// The watcher uses the SDK's in-process cache only to learn which buckets of subjects have changed.
+// It caches no records: replicas answer all checks, and return each subject's bucket. Memory use is
+// 5 bytes per subject, plus the id and its aliases.
 type watcher struct {
 	server     *client.Client
 	near       *nearcache.Cache
@@ -49,7 +49,7 @@ type otherBucket struct {
 const (
 	// watchGroupSize is the number of subjects that are rechecked together when an answer expires.
 	watchGroupSize = 5000
-	// watchInterval is the interval for polling the near cache for changes.
+	// watchInterval is the interval for polling the in-process cache for changes.
 	watchInterval = 100 * time.Millisecond
 )
 

@@ -219,8 +219,8 @@ func (f *flags) parseLayout(set *pflag.FlagSet) (*consenttable.Layout, error) {
 		return nil, err
 	}
 
-	// Require --revoked-at explicitly. If it were forgotten, revoked consents would be imported as
-	// valid.
+	// Require --revoked-at explicitly. If it were forgotten, withdrawn consents would be imported
+	// as valid.
 	if l.GrantedAt != "" && !set.Changed("revoked-at") {
 		return nil, errors.New("missing --revoked-at: specify the withdrawal time column, or use " +
 			"--revoked-at '' if the table has none")

@@ -56,8 +56,9 @@ Cells that a spreadsheet would evaluate as formulas are escaped with an apostrop
 only if it could call a function.
 
 A legitimate interest also allows ids whose format differs from the records, such as hashes. So
-audit fails if 100 or more people are allowed without a consent, and no sampled id has a record.
-Add --new-ids if the format is right.
+audit fails if 100 or more people are allowed without a consent, the records deny nobody, and the
+tenant has records, but none for a sample of up to 1,000 of the ids or their aliases. Add --new-ids
+if the format is right.
 
 If people have several ids, pass the alias columns with --also-column. An opt-out under any of a
 person's ids applies. A cell may list several aliases, as in "a,b", {a,b} or a JSON array.`,

@@ -514,7 +514,7 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 			f.reportLost(line.name(), text, 1)
 		}
 		for _, ignored := range result.GetIgnoredConsents() {
-			name := cmp.Or(ignored.GetPermission(), "revocation")
+			name := cmp.Or(ignored.GetPermission(), "lifting event")
 			f.cli.Messagef("consentd: %s: %s: %s", line.name(), name, ignored.GetMessage())
 		}
 		return

@@ -223,7 +223,7 @@ func positionText(value json.RawMessage) (string, error) {
 func onlyAllows(ev *consentv1.Event) bool {
 	switch ev.GetKind() {
 	case consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, consentv1.EventKind_EVENT_KIND_RETRACTED,
-		consentv1.EventKind_EVENT_KIND_UNLINKED: // these can also revoke permissions
+		consentv1.EventKind_EVENT_KIND_UNLINKED: // these can also remove permissions
 		return false
 	}
 	return ev != nil && ev.GetTerms() == nil && people.EventOf(ev).MayAllow()

@@ -291,7 +291,7 @@ func (i *importRun) printBlockedSubscribers(ctx context.Context, server *client.
 	return i.list.Reset()
 }
 
-// losesPermission reports whether a write revokes a permission for an existing subject.
+// losesPermission reports whether a write removes a permission from an existing subject.
 func losesPermission(person *consentv1.ComparedSubject) bool {
 	return !person.GetIsNew() && slices.ContainsFunc(person.GetAnswers(), answerdiff.Loses)
 }
