@@ -185,7 +185,8 @@ func TestAudiencesPageInProduction(t *testing.T) {
 	addr := testnet.FreeAddress(t)
 	site := newProductionSite(t, addr)
 	writePolicy, _, _ := strings.Cut(segmentRecipe(t, "## Start a test server"), "consentd serve")
-	site.run(t, writePolicy+pageBlocks(t, page, "caller add")[0])
+	site.run(t, writePolicy+
+		"consentd caller add segments --role check-only --callers callers.yaml > segments.token")
 
 	replica := site.start(t, "consentd serve --policy policy.yaml --callers callers.yaml "+
 		"--tls-cert n1/replica.pem --tls-key n1/replica.key", "--listen", addr, "--data-dir", t.TempDir())
