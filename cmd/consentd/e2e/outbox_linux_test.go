@@ -14,25 +14,25 @@ import (
 	"github.com/consentd/consentd/internal/test/testwait"
 )
 
-// TestOutboxOnPostgreSQL runs the property test with the schema and program from the docs, behind
+// TestOutboxOnPostgreSQL runs the property test with the example's schema and program, behind
 // PgBouncer. The database has the encoding that initdb chooses on a machine without a locale, under
 // which psycopg returns text as bytes by default.
 func TestOutboxOnPostgreSQL(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	const page = "docs/outbox-postgresql.md"
+	const example = "examples/packages/python/outbox_postgresql"
 	python := lookRuntime(t, "/usr/bin/python3")
 	if exec.CommandContext(t.Context(), python, "-c", "import psycopg").Run() != nil {
 		missing(t, "psycopg isn't installed: .ci/run installs it")
 	}
 	database := startEmptyDatabase(t, clitest.ShortDir(t), "--encoding=SQL_ASCII", "--no-locale")
-	database.sql(t, fragments(t, page, "sql")[0])
+	database.sql(t, readCheckout(t, example+".sql"))
 
 	o := newOutboxExample(t, "python")
 	o.env = append(o.env, "PGHOST="+database.folder, "PGPORT="+startPgBouncer(t, database),
 		"PGUSER=shop", "PGDATABASE=postgres")
 	writeProgram(t, o.folder, "outbox.py",
-		strings.ReplaceAll(fragments(t, page, "python")[0], "127.0.0.1:7436", o.http))
+		strings.ReplaceAll(readCheckout(t, example+".py"), "127.0.0.1:7436", o.http))
 	o.start(t)
 
 	testLastClickWins(t, o)
