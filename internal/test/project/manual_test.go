@@ -19,7 +19,7 @@ var releasedPages = []string{
 	"cluster.md", "comparing.md", "console.md", "decisions.md", "errors.md", "event-reference.md",
 	"events.md", "grpc.md", "http.md", "lists.md", "migrate.md", "performance.md", "policy-keys.md",
 	"policy.md", "proxies.md", "quickstart.md", "repair.md", "retention.md", "scaling.md",
-	"security.md", "shop.md", "upgrading.md",
+	"security.md", "upgrading.md",
 }
 
 func readText(t *testing.T, name string) string {
