@@ -69,7 +69,9 @@ func TestReplicaPoolOfAdsPage(t *testing.T) {
 
 	site := newProductionSite(t, addrs...)
 	writeAdsFiles(t, site.folder, fragments(t, page, "yaml")[0])
-	site.run(t, strings.Join(pageBlocks(t, page, "consentd caller add"), ""))
+	site.run(t, `umask 077
+		consentd caller add adserver --role check-only --callers callers.yaml > adserver.token
+		consentd caller add banner --role check-only,forms --callers callers.yaml > banner.token`)
 	program := fmt.Sprintf(adServerProgram, local.Replace(snippets[0]), snippets[1])
 	server := startAdServer(t, site.folder, program)
 
@@ -95,7 +97,7 @@ func TestReplicaPoolOfAdsPage(t *testing.T) {
 	site.run(t, waitHealthy+"\n"+
 		"consentd policy apply policy.yaml --token-file operator.token"+remote)
 
-	// Only the second token of the page can record a string.
+	// As the page says, recording a string needs the role forms.
 	refuse := "consentd record signal customer-7 --everywhere --tc-string " + no + remote
 	out, err := runScript(t, site.folder, refuse+" --token-file adserver.token")
 	if err == nil || !strings.Contains(out, "forms") {

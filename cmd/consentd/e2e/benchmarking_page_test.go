@@ -43,7 +43,7 @@ func TestBenchmarkingPage(t *testing.T) {
 	)
 	local := strings.NewReplacer(
 		"10.0.0.1:7433", addrs[0]+remote,
-		"n1:7433,n2:7433,n3:7433", pool+remote,
+		"n1:7433,n2:7433", strings.Join(addrs[:2], ",")+remote,
 		"unix:///run/consentd-sidecar/consentd.sock", socket+token,
 		"verdict", "verdict --subjects 100 --rate 2000 --duration 1s", // a p99 needs 1,000 checks
 		"--rate", brief+"--rate",
