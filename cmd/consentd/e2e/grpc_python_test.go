@@ -21,7 +21,8 @@ import (
 
 // pythonStubs returns a directory with the stubs that the command in docs/grpc.md generates, the
 // page's service config, and its Python examples as the module page, which connects to target.
-// Programs in that directory prefer the stubs to installed packages.
+// It also has the modules of examples/clients/python. Programs in that directory prefer the stubs
+// to installed packages.
 func pythonStubs(t *testing.T, target string) (folder string) {
 	t.Helper()
 	if _, err := exec.LookPath("grpc-python"); err != nil {
@@ -32,7 +33,7 @@ func pythonStubs(t *testing.T, target string) (folder string) {
 	folder = t.TempDir()
 	script := `set -e
 		python3() { grpc-python "$@"; }
-		cp -r "$CONSENTD/proto" .
+		cp -r "$CONSENTD/proto" "$CONSENTD"/examples/clients/python/*.py .
 		` + pageBlocks(t, "docs/grpc.md", "grpc_tools")[0]
 	if out, err := runScript(t, folder, script, "CONSENTD="+checkout(t)); err != nil {
 		t.Fatalf("generating the stubs failed: %v\n%s", err, out)
@@ -118,7 +119,8 @@ func TestGRPCPageWithGrpcioTools(t *testing.T) {
 	}
 }
 
-// TestGRPCPageExamples calls each function of docs/grpc.md. The replica is killed during a segment.
+// TestGRPCPageExamples calls each function of docs/grpc.md and examples/clients/python. The replica
+// is killed during a segment.
 func TestGRPCPageExamples(t *testing.T) {
 	t.Parallel()
 	addr, data := testnet.FreeAddress(t), filepath.Join(t.TempDir(), "data")
@@ -140,7 +142,7 @@ allowed: True False False
 candidates: ['anna', 'cleo', 'anna'] []
 segment begun
 segment: every id once, in order: True, streams: more than one
-audience: ['anna', 'cleo']
+allowed ids: ['anna', 'cleo']
 follow: {'anna': True, 'ben': False, 'cleo': True, 'dora': False}
 follow: {'anna': False, 'dora': True}
 follow: {}

@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -154,8 +152,8 @@ func startBrokenServer(t *testing.T) (addr string, connections *atomic.Int32) {
 	return listener.Addr().String(), connections
 }
 
-// TestForwardAuthRecipe runs the Java function in docs/http.md. By default, Java would mangle the
-// non-ASCII ID of Jürgen, who has objected, into the ID of an unknown subject.
+// TestForwardAuthRecipe runs examples/clients/java/ForwardAuth.java. By default, Java would mangle
+// the non-ASCII ID of Jürgen, who has objected, into the ID of an unknown subject.
 func TestForwardAuthRecipe(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
@@ -166,24 +164,22 @@ func TestForwardAuthRecipe(t *testing.T) {
 		clitest.Must(t, replica.Addr, "record", "object", subject, "offers")
 	}
 
-	page, err := os.ReadFile("../../../docs/http.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	recipe := regexp.MustCompile("(?s)```java\n(.*?)```").FindStringSubmatch(string(page))[1]
-	recipe = strings.NewReplacer("127.0.0.1:7436", api, "(50)", "(30_000)").Replace(recipe)
-	program := clitest.WriteFile(t, "Recipe.java", `import java.io.*; import java.net.*;
-		class Recipe {`+recipe+`
-			public static void main(String[] args) {
-				String[] ids = {"anna", "ben@example.com", "j\u00fcrgen@example.com", "a\nb", "", null};
-				for (String id : ids) if (allowed(id, "offers")) System.out.println(id);
-				if (allowed("anna", "misspelt")) System.out.println("misspelt");
-			}
-		}`)
+	folder := t.TempDir()
+	example := readCheckout(t, "examples/clients/java/ForwardAuth.java")
+	local := strings.NewReplacer("127.0.0.1:7436", api, "TIMEOUT_MS = 50", "TIMEOUT_MS = 30_000")
+	writeProgram(t, folder, "ForwardAuth.java", local.Replace(example))
+	writeProgram(t, folder, "Recipe.java", `class Recipe {
+		public static void main(String[] args) {
+			String[] ids = {"anna", "ben@example.com", "j\u00fcrgen@example.com", "a\nb", "", null};
+			for (String id : ids) if (ForwardAuth.allowed(id, "offers")) System.out.println(id);
+			if (ForwardAuth.allowed("anna", "misspelt")) System.out.println("misspelt");
+		}
+	}`)
+	mustRun(t, folder, lookRuntime(t, "javac"), "ForwardAuth.java", "Recipe.java")
 
 	expectAllowed := func(want string) {
 		t.Helper()
-		out, err := testexec.CommandContext(t.Context(), java, program).Output()
+		out, err := testexec.CommandContext(t.Context(), java, "-cp", folder, "Recipe").Output()
 		if err != nil || string(out) != want {
 			t.Errorf("Recipe.java output = %q, %v, want %q", out, err, want)
 		}

@@ -1,4 +1,7 @@
-"""Calls the functions of docs/grpc.md. The test restarts the replica during the segment."""
+"""Calls the functions of docs/grpc.md and examples/clients/python.
+
+The test restarts the replica during the segment.
+"""
 
 import sys
 import time
@@ -6,7 +9,9 @@ from collections.abc import Callable
 from itertools import count
 from typing import Any, TypeVar
 
+import changes
 import page
+import segments
 
 T = TypeVar("T")
 NEWSLETTER = "newsletter/email"
@@ -64,7 +69,7 @@ def show_segment() -> None:
         permission=NEWSLETTER, form=page.checks_pb2.SEGMENT_FORM_OPT_OUT_TIMES
     )
     answered: list[str] = []
-    for chunk, _ in page.check_segment(segment, ids):
+    for chunk, _ in segments.check_segment(page.permissions, segment, ids):
         if not answered:
             print("segment begun")
             sys.stdin.read()
@@ -72,11 +77,12 @@ def show_segment() -> None:
 
     opened = "more than one" if streams > 1 else "one"
     print(f"segment: every id once, in order: {answered == ids}, streams: {opened}")
-    print("audience:", page.allowed_audience(NEWSLETTER, ids[:6000] + ids[-6000:]))
+    several_chunks = ids[:6000] + ids[-6000:]
+    print("allowed ids:", segments.allowed_ids(page.permissions, NEWSLETTER, several_chunks))
 
 
 def show_changes() -> None:
-    rounds = page.follow(NEWSLETTER, ["anna", "ben", "cleo", "dora"])
+    rounds = changes.follow(page.channel, NEWSLETTER, ["anna", "ben", "cleo", "dora"])
 
     def show_round() -> None:
         print("follow:", dict(sorted(next(rounds).items())))
