@@ -99,8 +99,8 @@ func TestCertificatesOfPages(t *testing.T) {
 		folder := t.TempDir()
 		blocks := pageBlocks(t, page, "new_ca ")
 		if page == "deploy/README.md" {
-			// The certificates have to stay valid with the CA that an upgrade recreates.
-			blocks = append(blocks, pageBlocks(t, "CHANGELOG.md", "new_ca ")...)
+			// The certificates have to stay valid if new_ca runs again, as docs/security.md says.
+			blocks = append(blocks, "new_ca ca consentd\n")
 		}
 
 		for _, block := range blocks {
