@@ -11,11 +11,12 @@ With authentication, set CONSENTD_TOKEN_FILE.
 import logging
 import os
 import time
+from typing import Any
 
 import psycopg
-from consentd import Consentd, StoredForm, encode_form, pending_choices
+from consentd import Consentd, encode_form, pending_choices
 
-Database = psycopg.Connection[StoredForm]
+Database = psycopg.Connection[Any]
 
 # A form gets the database's time in Unix milliseconds, and is later than the customer's last form.
 # Use clock_timestamp(), because now() is the start of the transaction.
