@@ -134,6 +134,8 @@ func (r *release) findDocuments() error {
 		chartFolder + "/sidecar/*.yaml",
 		"CHANGELOG.md", "examples/shop/policy.yaml", "examples/streams/*",
 		"examples/shop-pages/README.md", "bench/results/README.md", "clients/DESIGN.md",
+		"clients/README.md", "client/README.md", "examples/warehouse/*.*", "lists/README.md",
+		"internal/table/README.md", "cmd/internal/backoffice/console/README.md",
 	} {
 		found, err := fs.Glob(os.DirFS(r.root), pattern)
 		if err != nil {

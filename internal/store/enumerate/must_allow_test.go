@@ -139,7 +139,7 @@ func (v *view) isFirstOfSync(fact *step) bool {
 }
 
 // mayRuleOutBasis reports whether s could justify denying the policy's non-consent legal basis. It
-// follows the "Revoking an opt-out" table in docs/decisions.md.
+// follows the "Lifting an opt-out" table in docs/decisions.md.
 func (v *view) mayRuleOutBasis(q question, s *step) bool {
 	isOwn := s.id == q.id
 

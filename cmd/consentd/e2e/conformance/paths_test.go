@@ -2,7 +2,7 @@
 
 // Package conformance_test runs the same tests for every client and transport (a "path") against
 // real server processes. A test begins once the server's metrics show that the transport is in use.
-// Together with package clients, it tests the contract in clients/README.md.
+// Together with package clients, it tests the contract in clients/DESIGN.md.
 package conformance_test
 
 import (
