@@ -283,8 +283,8 @@ func (p *Pipeline) explainRestoring(refusal error, write *store.WriteCommand) er
 		return p.withRestoreProgress(refusal, "nothing more is written")
 	}
 
-	return p.withRestoreProgress(refusal,
-		"a write is accepted only if all its events are blocking events, such as withdrawals")
+	return p.withRestoreProgress(refusal, "a write is accepted only if all its events are "+
+		"blocking events, such as withdrawals, and none sets attributes")
 }
 
 // withRestoreProgress adds the progress to ErrRestoring. accepted describes which writes are still

@@ -62,7 +62,7 @@ const (
 	// The import has been undone in the meantime.
 	ErrorReason_IMPORT_UNDONE ErrorReason = 18
 	// A restore is in progress. Until it finishes, only blocking events such as withdrawals are
-	// accepted. Retry after the delay in RetryInfo.
+	// accepted, and no attributes. Retry after the delay in RetryInfo.
 	ErrorReason_RESTORING ErrorReason = 19
 	// The server is starting or shutting down.
 	ErrorReason_NOT_READY ErrorReason = 34

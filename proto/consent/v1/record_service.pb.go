@@ -1294,7 +1294,8 @@ func (x *StillRetracted) GetOccurredAt() *timestamppb.Timestamp {
 // UncoveredName is a name that no policy declares. An event with such a name is accepted, because
 // blocking events are never rejected, and takes effect once a policy declares the name. The old
 // name of a renamed channel isn't reported for an opt-out or its lifting event, because these apply
-// to the new name.
+// to the new name. It is reported if a policy version has declared both names, although the opt-out
+// still applies.
 type UncoveredName struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// "tenant", "permission", "purpose" or "channel". If the tenant has no policy, only the tenant is
