@@ -6,12 +6,16 @@ import (
 	"time"
 )
 
-// For polls a condition until it is true. After a minute, it fails the test with the given
+// timeout only ends a hung test. The longest wait takes 12 s on an idle machine, and five times as
+// long while other packages compile and run on the same two cores.
+const timeout = 3 * time.Minute
+
+// For polls a condition until it is true. After the timeout, it fails the test with the given
 // description.
 func For(tb testing.TB, what string, holds func() bool) {
 	tb.Helper()
 	for began := time.Now(); !holds(); time.Sleep(time.Millisecond) {
-		if time.Since(began) > time.Minute {
+		if time.Since(began) > timeout {
 			tb.Fatalf("timed out waiting for %s", what)
 		}
 	}
