@@ -152,8 +152,8 @@ func startBrokenServer(t *testing.T) (addr string, connections *atomic.Int32) {
 	return listener.Addr().String(), connections
 }
 
-// TestForwardAuthRecipe runs examples/clients/java/ForwardAuth.java. By default, Java would mangle
-// the non-ASCII ID of Jürgen, who has objected, into the ID of an unknown subject.
+// TestForwardAuthRecipe runs examples/clients/java/ForwardAuth.java. Jürgen has objected. By
+// default, Java would mangle his non-ASCII id into an unknown one.
 func TestForwardAuthRecipe(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()

@@ -507,7 +507,7 @@ func (x *Evidence) GetSharedReference() bool {
 
 // Scope selects the permissions that an event applies to, as the union of its lists. A blocking
 // event with an empty scope applies to all permissions. A lifting event is rejected if its scope is
-// empty: list what it lifts, or set everything.
+// empty: list the permissions to lift, or set everything.
 type Scope struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 64 permissions, such as "recommendations/web".
