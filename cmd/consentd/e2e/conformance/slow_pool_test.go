@@ -55,11 +55,31 @@ func forEachPoolWith(
 				URL: p.url(first.Address), Fallback: p.url(fallback.Address),
 				Timeout: int(timeout.Milliseconds()),
 			})
+
+			// A slow first call of a new process would move its client to the fallback for seconds.
+			// The Go SDK runs in this process, and connects to its fallback in advance.
+			usesHTTP := p.driver != nil
+			thaw := func() {}
+			if usesHTTP {
+				thaw = fallback.Freeze()
+			}
 			warmUp(t, c)
 			p.awaitUse(t, sidecar, c)
-			return scenario(t, pool{c, sidecar, first, fallback, p.driver != nil})
+			thaw()
+
+			return scenario(t, pool{c.logged(t), sidecar, first, fallback, usesHTTP})
 		})
 	})
+}
+
+// logged logs the outcome and duration of each call, which explain a failed attempt.
+func (c caller) logged(t *testing.T) caller {
+	return func(call driverCall) string {
+		began := time.Now()
+		outcome := c(call)
+		t.Logf("%s = %q after %v", call.Action, outcome, time.Since(began).Round(time.Millisecond))
+		return outcome
+	}
 }
 
 // warmUp makes a client's first check and filter, which are slow in a new process. They are fully
@@ -80,10 +100,21 @@ func (p pool) setRoundTrip(d time.Duration) {
 
 func (p pool) answers() bool { return p.check(anna) == allowed }
 
-// adaptsTo delays both servers, and returns whether the client loses at most one answer.
-func (p pool) adaptsTo(roundTrip time.Duration) bool {
+// slowDown delays both servers, and makes the calls that the client may lose. That is one call, and
+// for the Go SDK one more at each server: it takes half a second of silence for a hang, until that
+// server has responded late.
+func (p pool) slowDown(roundTrip time.Duration, call func(subject string) string) {
 	p.setRoundTrip(roundTrip)
-	p.check(anna)
+	call(anna)
+	if !p.usesHTTP {
+		call(anna)
+		call(anna)
+	}
+}
+
+// adaptsTo returns whether checks are answered again after both servers have slowed down.
+func (p pool) adaptsTo(roundTrip time.Duration) bool {
+	p.slowDown(roundTrip, p.check)
 	return p.answers()
 }
 
@@ -127,8 +158,7 @@ func TestSlowPoolGetsOneRequestPerCall(t *testing.T) {
 func TestSlowPoolLosesOneCheckToHungServer(t *testing.T) {
 	forEachPool(t, "an answer to the second check", func(_ *testing.T, p pool) bool {
 		// Filters suffice to make the client patient.
-		p.setRoundTrip(slowAnswer)
-		p.filter(anna)
+		p.slowDown(slowAnswer, p.filter)
 		if p.filter(anna) != anna {
 			return false
 		}
