@@ -11,9 +11,6 @@ updates:
       - /tools/packages
     schedule:
       interval: monthly
-    ignore: # see tools/README.md
-      - dependency-name: github.com/spf13/pflag
-        update-types: [version-update:semver-minor]
     # Several modules import the main one or must match its protobuf version, so they change together.
     groups:
       modules:

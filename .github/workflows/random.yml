@@ -17,7 +17,7 @@ jobs:
     env:
       SEED: ${{ github.run_id }} # repeat a failure with: make test-random SEED=…
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # some tests run the last release beside this version
           persist-credentials: false
@@ -35,7 +35,7 @@ jobs:
       options: --init
     timeout-minutes: 240 # longer than Go's timeout, which prints the stacks of a hung test
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"

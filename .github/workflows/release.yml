@@ -18,11 +18,11 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version-file: go.mod
           cache: false # nothing from another run gets into a release
@@ -31,7 +31,7 @@ jobs:
       - name: Build programs, packages, images, the chart, the clients, a bill of materials and checksums
         id: packages
         run: make packages VERSION="$GITHUB_REF_NAME" IMAGE_REGISTRY="$REGISTRY_HOST/${GITHUB_REPOSITORY_OWNER,,}"
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: dist
           path: dist
@@ -47,11 +47,11 @@ jobs:
       contents: write # for the release
       packages: write # for the images and the chart
     steps:
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: dist
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
         with:
           subject-path: dist/*
       - name: Push the images and the chart
@@ -76,17 +76,17 @@ jobs:
           grep '^Digest: ' pushed | sed 's/^Digest: /chart=/' >>"$GITHUB_OUTPUT"
         env:
           GH_TOKEN: ${{ github.token }}
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
         with:
           subject-name: ${{ steps.push.outputs.registry }}/consentd
           subject-digest: ${{ steps.push.outputs.consentd }}
           push-to-registry: true
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
         with:
           subject-name: ${{ steps.push.outputs.registry }}/consentd-sidecar
           subject-digest: ${{ steps.push.outputs.consentd-sidecar }}
           push-to-registry: true
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
         with:
           subject-name: ${{ steps.push.outputs.registry }}/charts/consentd
           subject-digest: ${{ steps.push.outputs.chart }}
