@@ -4,7 +4,7 @@
 
   <groupId>io.github.consentd</groupId>
   <artifactId>consentd</artifactId>
-  <version>0.14.0</version>
+  <version>0.15.0</version>
 
   <name>consentd</name>
   <description>Client for consentd</description>

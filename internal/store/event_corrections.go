@@ -20,7 +20,6 @@ type correction struct {
 	isUndated bool         // the event may precede an opt-out, and so must not override one
 	isReplay  bool         // the event counts as one without its own time
 	isShared  bool         // the event applies from its own time, although it repeats a reference
-	isDropped bool         // the event isn't written at all
 }
 
 // applyTo changes the event.
@@ -42,14 +41,7 @@ func (c correction) applyTo(ev *event.Event) {
 // correctsEvents reports whether the write's events are corrected. An event that a restore carries
 // over was corrected when it was first written.
 func (w *eventWriter) correctsEvents() bool {
-	return w.write.original == nil && !w.txn.isLastRelease()
-}
-
-// noteCorrection reports a correction to the write's caller, if it has asked for that.
-func (w *eventWriter) noteCorrection(f *eventFold, c correction) {
-	if w.write.corrections != nil {
-		w.write.corrections[f.position] = c
-	}
+	return w.write.original == nil && !w.txn.predatesCorrections()
 }
 
 // correct corrects an event that has no store-assigned time yet.
@@ -85,14 +77,13 @@ func (w *eventWriter) correct(f *eventFold, s *pendingSubject) (c correction) {
 	}
 
 	c.applyTo(ev)
-	w.noteCorrection(f, c)
 	return c
 }
 
 // annotate adds to a dated event what later writes and folds can't find out anymore.
 func (w *eventWriter) annotate(f *eventFold, s *pendingSubject, c correction) {
 	ev := f.event()
-	if ev.Kind == event.Erased && !w.txn.isLastRelease() {
+	if ev.Kind == event.Erased && !w.txn.predatesCorrections() {
 		ev.OfMinor = ev.OfMinor || s.record.IsMinorAt(w.txn.now)
 	}
 
@@ -260,6 +251,5 @@ func (w *eventWriter) renewIfRetracted(f *eventFold, retracted retractionTargets
 	for retracted.has(ev) {
 		ev.OccurredAt += step
 	}
-	w.noteCorrection(f, correction{at: ev.OccurredAt})
 	return true
 }

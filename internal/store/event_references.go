@@ -155,7 +155,7 @@ func (c *eventCorrector) correctsUndoneImport() bool {
 // acceptCorrections lets the stored events that correct a newly undone import apply from their own
 // times, and reports whether there are any. The correct list is usually imported before the undo.
 func acceptCorrections(txn *entryTxn, key Key, s *pendingSubject, t *policy.Tenant) (found bool) {
-	if txn.isLastRelease() || t.Policy == nil {
+	if txn.predatesCorrections() || t.Policy == nil {
 		return false
 	}
 

@@ -104,7 +104,7 @@ func (d *eventDater) needsLaterTime() bool {
 	// counts tenfold, because each may trigger a rebuild. Skip counting the stored events if the
 	// threshold is already reached, or the entry has no other events for the subject.
 	weight := 10 * len(s.changes)
-	if isRenewedObjection(ev) && !d.txn.isLastRelease() {
+	if isRenewedObjection(ev) && !d.txn.predatesCorrections() {
 		weight = 0 // see isPlainRenewal
 	}
 	if weight > 0 && weight < countedFrom {

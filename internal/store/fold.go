@@ -48,7 +48,6 @@ func (w *eventWriter) fold(f *eventFold) event.Effect {
 	s := txn.subject(key)
 
 	if w.isSuspectCopy(f, s) {
-		w.noteCorrection(f, correction{isDropped: true})
 		return event.Superseded
 	}
 
@@ -375,7 +374,7 @@ func (w *eventWriter) isPlainUse(key Key, s *pendingSubject, use *event.Event) b
 // This is a hot path: a browser sends Global Privacy Control with every page view.
 func (w *eventWriter) isPlainRenewal(s *pendingSubject, ev *event.Event) bool {
 	isLast := ev.OccurredAt == s.record.Newest() && ev.OccurredAt > s.before.Newest()
-	if w.txn.isLastRelease() || !isRenewedObjection(ev) || !isLast || s.hasSummary() {
+	if w.txn.predatesCorrections() || !isRenewedObjection(ev) || !isLast || s.hasSummary() {
 		return false
 	}
 

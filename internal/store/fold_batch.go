@@ -111,7 +111,7 @@ func (w *eventWriter) isBackfill(positions []int) bool {
 		// late consent needs a refold.
 		isOther := func(i int) bool { return w.write.Events[i].Event.Kind != event.Granted }
 		consents := slices.DeleteFunc(slices.Clone(positions), isOther)
-		return length < maxBatchedHistory && !txn.isLastRelease() &&
+		return length < maxBatchedHistory && !txn.predatesCorrections() &&
 			w.write.countLate(consents, s.record.Newest()) >= minLateEventsToBatch
 	case !isFew:
 		return true

@@ -462,7 +462,7 @@ func removeUndone(
 		// the hashes too, because its new timestamp may be after the withdrawal.
 		why := rules.Removal{
 			HasRetraction: named.has(stored.event),
-			IsUndone:      !txn.isLastRelease(),
+			IsUndone:      !txn.predatesCorrections(),
 		}
 		keepHashes(txn, key, s, stored.event, why, txn.recordedAt)
 

@@ -155,3 +155,18 @@ func (s *pendingSubject) markStamped(stored *storedEvent) {
 		s.changes = append(s.changes, eventChange{event: *stored})
 	}
 }
+
+// predatesCorrections reports whether the current command is from before the log corrected events.
+// Such a command isn't outdated, and must have exactly the result that it had in its release. A
+// replica that is upgraded after a crash may apply it again, while the others don't.
+func (txn *entryTxn) predatesCorrections() bool { return txn.rules < version.TenthRules }
+
+// onlyNamedRenewal returns the renewal that added names in Event.Replaces, if there is one. A
+// command that predatesCorrections replaces no other.
+func onlyNamedRenewal(renewals []storedEvent, added *event.Event) []storedEvent {
+	i := slices.IndexFunc(renewals, func(h storedEvent) bool { return h.at == added.Replaces })
+	if i < 0 {
+		return nil
+	}
+	return renewals[i : i+1]
+}

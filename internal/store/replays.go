@@ -53,7 +53,7 @@ func (p *replayPruner) replaceRenewedOptOut() {
 	})
 
 	newest := p.added.at
-	if p.txn.isLastRelease() {
+	if p.txn.predatesCorrections() {
 		renewals = onlyNamedRenewal(renewals, renewal)
 	} else {
 		for i := range renewals {

@@ -48,14 +48,10 @@ type pendingWrite struct {
 	// a restore replaces. The write then contains only that event, which keeps its flags and its
 	// undo metadata (storedEvent.recordings).
 	original *storedEvent
-
-	// corrections receives the correction of each event, unless it is nil.
-	corrections []correction
 }
 
-// isRestored reports whether the write carries an existing event over into a restored state. For
-// compatibility with the last release, an event with a zero recordedAt counts as a new write
-// instead.
+// isRestored reports whether the write carries an existing event over into a restored state. An event
+// with a zero recordedAt counts as a new write instead, as in the releases that stored such events.
 func (w pendingWrite) isRestored() bool { return w.original != nil && w.original.recordedAt != 0 }
 
 // writeEvents atomically folds a write's events into their subjects, and sets their timestamps. It

@@ -62,7 +62,7 @@ const (
 
 	// OldestRules is the version of the previous release. All replicas must support it, and this
 	// build never leads a cluster under an earlier one.
-	OldestRules = NinthRules
+	OldestRules = TenthRules
 	// NewestRules is the newest version that this build supports.
 	NewestRules = TenthRules
 )

@@ -105,9 +105,6 @@ func TestReadmesNameFiles(t *testing.T) {
 			continue
 		}
 		for _, file := range goFile.FindAllString(readText(t, name), -1) {
-			if file == "last_release.go" { // exists only while a release has a version gate
-				continue
-			}
 			if !isFile(file) && !isFile(filepath.Join(filepath.Dir(name), file)) {
 				t.Errorf("%s refers to file %s, which doesn't exist", name, file)
 			}

@@ -28,7 +28,8 @@ var All = []Release{
 	{"0.10.0", "147b2e37"},
 	{"0.11.0", "53c03285"},
 	{"0.12.0", "ac8d4abd"},
-	{"0.13.0", Last},
+	{"0.13.0", "ff4606dd"},
+	{"0.14.0", Last},
 }
 
 // Before returns the releases that are older than version.

@@ -14,7 +14,7 @@ import (
 )
 
 // Last is the commit of the last release. Scripts read this line.
-const Last = "ff4606dd"
+const Last = "59487ebc"
 
 // ErrNoHistory is returned in -short mode, or when the commit is unavailable, as in a source
 // archive or a shallow clone.

@@ -10,11 +10,10 @@
 #
 # Release 216d0fa3 writes the data of the first to fifth rules, 3b83cd23 the data of the sixth, and
 # 3ba410aa the data of the seventh. Each release records the hashes of its own rules: 3ba410aa the
-# eighth, and 28c8488a the ninth, which all releases up to ff4606dd share.
+# eighth, 28c8488a the ninth, which all releases up to ff4606dd share, and 59487ebc the tenth.
 #
-# The recording releases have other import paths than today's tree, so the script builds the package
-# randomlog of ac8d4abd in each of them. Today's randomlog must generate the same logs. A later
-# release with new rules records its hashes with internal/test/randomlog/record.
+# The script builds the package randomlog in each release. The first four have other import paths
+# than today's tree, and get the package of ac8d4abd. Today's randomlog must generate the same logs.
 #
 # To compare more seeds:
 #
@@ -35,7 +34,11 @@ record() {
 	mkdir -p "$dir/internal/test" "$out"
 	git -C "$root" archive "$1" | tar -x -C "$dir"
 	rm -rf "$dir/internal/test/randomlog"
-	git -C "$root" archive ac8d4abd internal/test/randomlog | tar -x -C "$dir"
+	if git -C "$root" merge-base --is-ancestor "$1" ac8d4abd; then
+		git -C "$root" archive ac8d4abd internal/test/randomlog | tar -x -C "$dir"
+	else
+		cp -R "$root/internal/test/randomlog" "$dir/internal/test"
+	fi
 
 	go build -C "$dir" -trimpath -buildvcs=false -o record ./internal/test/randomlog/record
 	(cd "$out" && "$dir/record" "${@:2}")
@@ -45,3 +48,4 @@ record 216d0fa3
 record 3b83cd23
 record 3ba410aa ${2:+-seeds "$2"}
 record 28c8488a ${2:+-seeds "$2"}
+record 59487ebc ${2:+-seeds "$2"}

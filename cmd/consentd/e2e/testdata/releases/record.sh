@@ -36,7 +36,7 @@ shopt -s inherit_errexit
 export LC_ALL=C
 
 releases=(dedfb0e 2dcdb85 d1179e6f ea9690f1 216d0fa3 3b83cd23 3ba410aa 28c8488a 7b8b8713 8183d46b
-	147b2e37 53c03285 ac8d4abd ff4606dd)
+	147b2e37 53c03285 ac8d4abd ff4606dd 59487ebc)
 
 here=$(cd "$(dirname "$0")" && pwd)
 work=$(mktemp -d)
@@ -63,7 +63,10 @@ since() { [[ $running == "$1" || ${releases[*]} == *$1*$running* ]]; }
 ask() { "$programs/consentd-$running" --addr "127.0.0.1:2100$1" "${@:2}"; }
 
 # must ARGUMENT... runs a command against the first replica, and leaves its output in a file.
-must() { ask 1 "$@" >output 2>&1 || die "$*: $(cat output)"; }
+# A consent that is recorded, but ignored, is a part of the data.
+must() {
+	ask 1 "$@" >output 2>&1 || grep -q 'the consent is ignored' output || die "$*: $(cat output)"
+}
 
 wait_for() {
 	local deadline=$((SECONDS + 60))
@@ -166,6 +169,16 @@ write_people() {
 	since d1179e6f || return 0
 	import_list "undone-$1" --map granted_at=at
 	must import --undo "$(grep -oP -m 1 -e '--undo \K\d+' output)"
+
+	since 59487ebc || return 0
+	grant "resent-$1" --at 2025-01-10T10:00:00Z
+	record withdraw "resent-$1" newsletter/email --at 2025-02-01T10:00:00Z
+	grant "resent-$1" --at 2025-03-01T10:00:00Z
+
+	record withdraw "fast-clock-$1" newsletter/email --at "$(date -u -d '+2 min' +%FT%TZ)"
+
+	record set "erased-child-$1" birth_date=2024-05-04
+	record erase "erased-child-$1"
 }
 
 # write_beginning writes the part of the log that all ledgers have. It has the events whose stored
