@@ -98,7 +98,7 @@ func (l *randomLog) planRestore(stream []byte) {
 	}
 	begin := store.RestoreCommand{Epoch: l.rng.Uint64() | 1, Replace: l.rng.IntN(8) > 0}
 	l.restoreRules = [...]version.Rules{
-		version.FirstRules, version.FourthRules, version.NewestRules, version.NewestRules,
+		version.UnversionedRules, version.ImportUndoRules, version.NewestRules, version.NewestRules,
 	}[l.rng.IntN(4)]
 	size := len(stream)/(1+l.rng.IntN(4)) + 1
 	for piece := range slices.Chunk(stream, size) {
@@ -199,10 +199,10 @@ func (l *randomLog) write(id backend.RequestID, events int) store.Command {
 	}
 	c := store.Command{Write: w}
 	if l.rng.IntN(3) == 0 {
-		w.Caller, c.Rules = fmt.Sprint("caller-", l.rng.IntN(3)), version.SecondRules
+		w.Caller, c.Rules = fmt.Sprint("caller-", l.rng.IntN(3)), version.RetractionRules
 	}
 	if l.rng.IntN(3) == 0 {
-		w.Import, w.ImportNumber, c.Rules = true, l.importNumber(), version.FourthRules
+		w.Import, w.ImportNumber, c.Rules = true, l.importNumber(), version.ImportUndoRules
 		w.Rows = make([]uint64, len(w.Events))
 	}
 	l.proposed = append(l.proposed, c)
@@ -222,7 +222,7 @@ func (l *randomLog) undo() store.Command {
 	for range l.rng.IntN(8) {
 		c.Subjects = append(c.Subjects, randomKey(c.Tenant, l.rng.IntN(8)))
 	}
-	return store.Command{Import: c, Rules: version.FourthRules}
+	return store.Command{Import: c, Rules: version.ImportUndoRules}
 }
 
 // randomKey returns the pseudonym of a tenant's subject.

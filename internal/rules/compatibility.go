@@ -27,7 +27,7 @@ func KnownRules() RuleSet {
 // ForPolicy returns the oldest rules version that accepts a policy document. If none does, it
 // returns the error from the newest version.
 func (s RuleSet) ForPolicy(document []byte) (version.Rules, error) {
-	for rules := version.FirstRules; rules < s.Newest; rules++ {
+	for rules := version.UnversionedRules; rules < s.Newest; rules++ {
 		if _, err := s.ParsePolicy(document, rules); err == nil {
 			return rules, nil
 		}
@@ -70,7 +70,7 @@ func (r Record) ownContext() FoldContext {
 // canHoldSubmissions reports whether the record's format supports submission times. A record
 // without facts keeps its old format until its next event.
 func (r Record) canHoldSubmissions() bool {
-	return len(r) > 0 && r.FoldedBy() >= version.FifthRules
+	return len(r) > 0 && r.FoldedBy() >= version.StrictAttributeRules
 }
 
 // factRules returns the rules version that introduced a fact. Each release appended its fact kinds
@@ -78,20 +78,20 @@ func (r Record) canHoldSubmissions() bool {
 func factRules(kind factKind, id event.NameID) version.Rules {
 	switch {
 	case kind == factSubject && id >= lastSubmissionFacts && id < revocationFacts:
-		return version.EighthRules
+		return version.LinkedReplayRules
 	case kind == factSubject && id >= firstBorrowed && id <= firstReplacedOptOut:
 		// These ids include revocationFacts, the times at which opt-outs were revoked.
-		return version.SeventhRules
+		return version.VerbatimRules
 	case kind == factSubject && (id == lastUnlinked || id == lastReassigned):
-		return version.SixthRules
+		return version.SharedUnlinkRules
 	case kind == factSubject && id >= birthCleared:
 		// These ids include the ranges submissionFacts and residenceFacts.
-		return version.FifthRules
+		return version.StrictAttributeRules
 	case kind > factSubject, kind == factSubject && id >= contractEnded:
-		return version.ThirdRules
+		return version.ReplayTimeRules
 	case kind > factEvicted:
-		return version.SecondRules
+		return version.RetractionRules
 	default:
-		return version.FirstRules
+		return version.UnversionedRules
 	}
 }

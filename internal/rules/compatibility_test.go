@@ -10,19 +10,19 @@ import (
 )
 
 func TestRulesOfPolicy(t *testing.T) {
-	next := RuleSet{Newest: version.SixthRules + 1,
+	next := RuleSet{Newest: version.SharedUnlinkRules + 1,
 		ParsePolicy: func(document []byte, by version.Rules) (*policy.Policy, error) {
-			if by > version.SixthRules {
+			if by > version.SharedUnlinkRules {
 				document = []byte(strings.TrimPrefix(string(document), "next_key: 1\n"))
 			}
-			return ParsePolicyBy(document, min(by, version.SixthRules))
+			return ParsePolicyBy(document, min(by, version.SharedUnlinkRules))
 		}}
 	tests := []struct {
 		document string
 		want     version.Rules
 		taken    bool
 	}{
-		{"purposes: {a: {bases: [consent]}}\n", version.FirstRules, true},
+		{"purposes: {a: {bases: [consent]}}\n", version.UnversionedRules, true},
 		{"next_key: 1\npurposes: {a: {bases: [consent]}}\n", next.Newest, true},
 		{"next_key: 1\nother_key: 1\npurposes: {a: {bases: [consent]}}\n", next.Newest, false},
 	}

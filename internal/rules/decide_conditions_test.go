@@ -542,7 +542,7 @@ func TestSaleNeedsItsDay(t *testing.T) {
 		{"with last_sale", []event.Event{stamped, sale}, true, true},
 	} {
 		for by, want := range map[version.Rules]bool{
-			version.FifthRules: tt.older, version.SixthRules: tt.newest,
+			version.StrictAttributeRules: tt.older, version.SharedUnlinkRules: tt.newest,
 		} {
 			p, err := ParsePolicyBy([]byte(document), by)
 			if err != nil {

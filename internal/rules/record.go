@@ -72,7 +72,8 @@ const (
 	MarkGrounds
 	markKinds
 
-	// An objection to profiling only, and its revocation. Both were added in version ThirdRules.
+	// An objection to profiling only, and its revocation. Both were added in version
+	// ReplayTimeRules.
 	MarkObjectedProfiling = MarkKind(factObjectedProfiling)
 	MarkLiftedProfiling   = MarkKind(factObjectedProfiling + 1)
 )

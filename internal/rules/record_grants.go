@@ -263,8 +263,8 @@ func (r Record) ignoresConfirmation(p *policy.Permission) bool {
 // grant.
 type grantNotes uint64
 
-// grantNote holds the rarely needed properties of a grant. Records from before FifthRules store
-// only the undated flag.
+// grantNote holds the rarely needed properties of a grant. Records from before StrictAttributeRules
+// store only the undated flag.
 type grantNote struct {
 	// undated is set if the actual time of the consent is unknown.
 	undated bool

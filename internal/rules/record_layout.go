@@ -28,7 +28,7 @@ const (
 	// widened to all permissions.
 	MaxRecordWords = maxScopedWords + int(factKinds) + subjectWords
 
-	firstFormat  = 2 // the format of FirstRules
+	firstFormat  = 2 // the format of UnversionedRules
 	newestFormat = firstFormat + uint64(version.NewestFold)
 	headerWords  = 2
 	grantWords   = 2
@@ -80,7 +80,8 @@ const (
 	factUndated = factEnded + 1
 	factSubject = factUndated + 1
 
-	// ThirdRules added two kinds for objections to profiling. That uses up all 32 possible kinds.
+	// ReplayTimeRules added two kinds for objections to profiling. That uses up all 32 possible
+	// kinds.
 	factObjectedProfiling = factSubject + 1
 	factKinds             = factObjectedProfiling + 2
 )
@@ -92,7 +93,7 @@ const (
 	attributesSince // lower bound for the times of attributes without a separate timestamp
 	lastLinked
 
-	// Added by ThirdRules.
+	// Added by ReplayTimeRules.
 	contractEnded   // when the contract ended
 	guardianRefused // when a guardian refused
 	// An erasure was retracted. The attributes that it removed are still missing.
@@ -102,22 +103,22 @@ const (
 	// firstLateDenial).
 	otherErased
 
-	// Added by FifthRules (see record_limits.go). For birthCleared without a birth date, see
-	// isMinorOfUnknownAge.
+	// Added by StrictAttributeRules (see record_limits.go). For birthCleared without a birth date,
+	// see isMinorOfUnknownAge.
 	birthCleared      // when the birth date was cleared; it still applies to earlier consents
 	bornElsewhere     // the birth date comes from another id of the person
 	contractElsewhere // when another id's active contract began
 	endedElsewhere    // when another id's contract ended
 	contractBegan     // when the contract began
 
-	// Added by SixthRules.
+	// Added by SharedUnlinkRules.
 	lastUnlinked   // time of the last unlink after which the ids still share earlier opt-outs
 	lastReassigned // when the id last passed to a new owner, without the former owner's opt-outs
 
-	// Added by SeventhRules. Revocations at or after this time may have been copied from other ids
+	// Added by VerbatimRules. Revocations at or after this time may have been copied from other ids
 	// (see borrowRevocations).
 	firstBorrowed
-	// Added by SeventhRules (see fold_unlink.go).
+	// Added by VerbatimRules (see fold_unlink.go).
 	invalidatedWhileLinked // time of an invalidation with a link both before and after it
 	// lastDatedUnlink is the time of an unlink that its sender dated. Such a time may stand for a
 	// whole day or minute (see endOfDate). Of several unlinks, the one whose day or minute ends
@@ -238,8 +239,8 @@ func (r Record) requiredFormat() uint64 {
 
 	// Facts are sorted by kind and id, and later rules versions mostly added higher kinds or higher
 	// factSubject ids. Check only the last fact, and the last one whose kind is at most
-	// factSubject. The result is a lower bound: submission and residence facts (FifthRules) sort
-	// after facts that later versions added.
+	// factSubject. The result is a lower bound: submission and residence facts
+	// (StrictAttributeRules) sort after facts that later versions added.
 	subjectEnd, _ := findFact(facts, factSubject+1, 0)
 	subjectKind, subjectID, _ := factOf(facts[max(subjectEnd, 1)-1])
 	lastKind, lastID, _ := factOf(facts[len(facts)-1])

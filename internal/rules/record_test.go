@@ -217,7 +217,7 @@ func TestValidateRejects(t *testing.T) {
 	requested, _ := findFact(whole.facts(), factRequested,
 		c.Names.ID(event.PermissionName, "ads/email"))
 	requested += facts
-	// Under FourthRules, later grants never have narrower terms.
+	// Under ImportUndoRules, later grants never have narrower terms.
 	twoEnds := []event.Event{granted(10, until(90)), granted(20, unproven, until(95))}
 	old := newFoldState(FoldHistory(twoEnds, c), 0, c)
 	id := old.record.grant(0).permission
@@ -228,9 +228,9 @@ func TestValidateRejects(t *testing.T) {
 	}
 	old.setGrants(id, list)
 	old.dropFacts(func(kind factKind, id event.NameID, _ consent.Time) bool {
-		return factRules(kind, id) > version.FourthRules
+		return factRules(kind, id) > version.ImportUndoRules
 	})
-	old.record.setFormat(formatOf(version.FourthRules))
+	old.record.setFormat(formatOf(version.ImportUndoRules))
 	limited := old.record
 	if err := limited.Validate(); err != nil || limited.grantCount() != 2 {
 		t.Fatalf("grantCount() = %d, Validate() = %v, want 2, nil", limited.grantCount(), err)

@@ -101,9 +101,10 @@ func (r Record) mayFollow(previous, next limitedGrant) bool {
 		return false
 	}
 
-	// Before FifthRules, a consent's start and end dates also limited all earlier consents. In such
-	// records, a grant's validity period must therefore lie within that of the next grant.
-	return r.FoldedBy() >= version.FifthRules || previous.within(next)
+	// Before StrictAttributeRules, a consent's start and end dates also limited all earlier
+	// consents. In such records, a grant's validity period must therefore lie within that of the
+	// next grant.
+	return r.FoldedBy() >= version.StrictAttributeRules || previous.within(next)
 }
 
 // validFact reports whether a fact's id and value are valid for its kind.

@@ -184,18 +184,18 @@ func TestCallerNeedsRules(t *testing.T) {
 		t.Errorf("EncodeCommand(write with a caller) for release 0.1.0 = %x, want %x",
 			EncodeCommand(named), EncodeCommand(plain))
 	}
-	named.Rules, named.Writer = version.SecondRules, "v2"
+	named.Rules, named.Writer = version.RetractionRules, "v2"
 	want := EncodeCommand(named)
 	if c, err := DecodeCommand(want); err != nil || !cmp.Equal(c, named) {
 		t.Errorf("DecodeCommand() = %+v, %v, want %+v", c, err, named)
 	}
-	if _, err := DecodeCommandBy(want, version.FirstRules); !errors.Is(err, errEntry) {
-		t.Errorf("DecodeCommandBy(FirstRules) = %v, want errEntry", err)
+	if _, err := DecodeCommandBy(want, version.UnversionedRules); !errors.Is(err, errEntry) {
+		t.Errorf("DecodeCommandBy(UnversionedRules) = %v, want errEntry", err)
 	}
 	wrapped := plain
-	wrapped.Rules, wrapped.Writer = version.SecondRules, "v1.5"
+	wrapped.Rules, wrapped.Writer = version.RetractionRules, "v1.5"
 	for _, text := range [][]byte{EncodeCommand(plain), EncodeCommand(wrapped)} {
-		if got := WithCaller(text, "crm", version.SecondRules, "v2"); !bytes.Equal(got, want) {
+		if got := WithCaller(text, "crm", version.RetractionRules, "v2"); !bytes.Equal(got, want) {
 			t.Errorf("WithCaller(%x) = %x, want %x", text, got, want)
 		}
 	}

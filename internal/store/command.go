@@ -31,7 +31,8 @@ type Command struct {
 
 	// Rules is the rules version under which the command is applied.
 	Rules version.Rules
-	// Writer is the consentd version that proposed the command. It isn't encoded under FirstRules.
+	// Writer is the consentd version that proposed the command. It isn't encoded under
+	// UnversionedRules.
 	Writer string
 }
 
@@ -43,19 +44,19 @@ func (c *Command) Needs(known rules.RuleSet) (version.Rules, error) {
 	case c.Policy != nil:
 		needs, err := known.ForPolicy(c.Policy.Document)
 		if len(c.Policy.Note) > 0 {
-			needs = max(needs, version.SixthRules)
+			needs = max(needs, version.SharedUnlinkRules)
 		}
 		return needs, err
 	case c.Write != nil:
 		return max(c.Rules, c.Write.requiredRules()), nil
 	case c.Refold != nil:
-		return max(c.Rules, version.SecondRules), nil
+		return max(c.Rules, version.RetractionRules), nil
 	case c.Import != nil:
-		return max(c.Rules, version.FourthRules), nil
+		return max(c.Rules, version.ImportUndoRules), nil
 	case c.Bound != nil:
-		return max(c.Rules, version.FifthRules), nil
+		return max(c.Rules, version.StrictAttributeRules), nil
 	case c.Retention != nil:
-		return max(c.Rules, version.EighthRules), nil
+		return max(c.Rules, version.LinkedReplayRules), nil
 	default:
 		// All other kinds have been supported since the first release.
 		return c.Rules, nil
@@ -75,11 +76,11 @@ type WriteCommand struct {
 	Rows         []uint64
 
 	// Caller identifies the events' writer in the history. It doesn't affect the outcome, and isn't
-	// encoded under FirstRules.
+	// encoded under UnversionedRules.
 	Caller string
 
-	// Request describes the request that the events come from. It needs TenthRules unless it is
-	// zero.
+	// Request describes the request that the events come from. It needs CorrectionRules unless it
+	// is zero.
 	Request Request
 }
 
@@ -99,15 +100,15 @@ type Request struct {
 
 // requiredRules returns the oldest rules version that supports the write and all of its events.
 func (w *WriteCommand) requiredRules() version.Rules {
-	needs := version.FirstRules
+	needs := version.UnversionedRules
 	if w.Import {
-		needs = version.SecondRules
+		needs = version.RetractionRules
 	}
 	if w.ImportNumber != 0 {
-		needs = version.FourthRules
+		needs = version.ImportUndoRules
 	}
 	if w.Request != (Request{}) {
-		needs = version.TenthRules
+		needs = version.CorrectionRules
 	}
 
 	for i := range w.Events {
@@ -194,11 +195,11 @@ type BoundCommand struct {
 //
 // Other commands aren't wrapped. That encoding isn't confined to old logs: a leader starts each
 // term with it, and replicas forward most writes in it. Inside the wrapper, the caller's name may
-// precede a write or, since SixthRules, a policy command:
+// precede a write or, since SharedUnlinkRules, a policy command:
 //
 //	kindNamed | length and name | write
 //
-// Since TenthRules, a write may be preceded by its Request:
+// Since CorrectionRules, a write may be preceded by its Request:
 //
 //	kindRequested | digest | copies | is live | is untimed | write
 //
@@ -206,7 +207,7 @@ type BoundCommand struct {
 //
 //	kindNumbered | number | length and differences | write
 //
-// Since SixthRules, PolicyCommand.Note may precede a policy command:
+// Since SharedUnlinkRules, PolicyCommand.Note may precede a policy command:
 //
 //	kindNoted | length and note | policy
 //
@@ -240,8 +241,8 @@ func EncodeCommand(c Command) []byte {
 	}
 	dst := make([]byte, 0, size)
 
-	// Omit the headers under FirstRules, because no release accepts them with that version.
-	if c.Rules != version.FirstRules {
+	// Omit the headers under UnversionedRules, because no release accepts them with that version.
+	if c.Rules != version.UnversionedRules {
 		dst = appendHeaders(dst, c.Rules, c.Writer, caller)
 		if c.Write != nil && c.Write.Request != (Request{}) {
 			dst = appendRequestHeader(dst, c.Write.Request)
@@ -390,7 +391,7 @@ func appendRestore(dst []byte, c *RestoreCommand, rulesVersion version.Rules) []
 		options |= restoreKeepsDenials
 	}
 	// The size is only used to report progress, so it can be omitted under older rules.
-	if c.Size != 0 && rulesVersion >= version.FifthRules {
+	if c.Size != 0 && rulesVersion >= version.StrictAttributeRules {
 		options |= restoreHasSize
 	}
 
@@ -456,7 +457,7 @@ func decodeCommand(text []byte, known version.Rules) (decodedCommand, error) {
 	switch {
 	case reader.Err != nil:
 		return command, reader.Err
-	case kind == kindWrite, kind == kindImport && rulesVersion >= version.SecondRules:
+	case kind == kindWrite, kind == kindImport && rulesVersion >= version.RetractionRules:
 		command.Write, command.payload = decodeWrite(&reader, &headers)
 	case kind == kindPolicy:
 		command.Policy, command.payload = decodePolicyCommand(&reader, &headers)
@@ -473,17 +474,17 @@ func decodeCommand(text []byte, known version.Rules) (decodedCommand, error) {
 		command.Member.ID = string(reader.takeRest())
 	case kind == kindRestore:
 		command.Restore = decodeRestore(&reader, rulesVersion)
-	case kind == kindRefold && rulesVersion >= version.SecondRules:
+	case kind == kindRefold && rulesVersion >= version.RetractionRules:
 		command.Refold = &RefoldCommand{Subjects: reader.remainingKeys()}
-	case kind == kindUndo && rulesVersion >= version.FourthRules:
+	case kind == kindUndo && rulesVersion >= version.ImportUndoRules:
 		command.Import = &ImportCommand{
 			Number:   reader.Uvarint(),
 			Tenant:   reader.Text(),
 			Subjects: reader.remainingKeys(),
 		}
-	case kind == kindBound && rulesVersion >= version.FifthRules:
+	case kind == kindBound && rulesVersion >= version.StrictAttributeRules:
 		command.Bound = &BoundCommand{Bound: reader.milliseconds(), LoweredAt: reader.uint64()}
-	case kind == kindRetention && rulesVersion >= version.EighthRules:
+	case kind == kindRetention && rulesVersion >= version.LinkedReplayRules:
 		command.Retention = decodeRetentionCommand(&reader)
 	default:
 		return command, fmt.Errorf("unknown command kind %d: upgrade consentd", kind)
@@ -501,21 +502,21 @@ func (h *commandHeaders) read(reader *fieldReader, known version.Rules) {
 	// The headers have a fixed order, and each ends with the next kind.
 	h.kind = reader.Byte()
 
-	// Under FirstRules, behave like the first release, which doesn't recognize kindVersioned.
-	if h.kind == kindVersioned && known > version.FirstRules {
+	// Under UnversionedRules, behave like the first release, which doesn't recognize kindVersioned.
+	if h.kind == kindVersioned && known > version.UnversionedRules {
 		number := reader.Uvarint()
 		h.rules = version.Rules(number) // checked below
 		h.writer = reader.Text()
 		if number > uint64(known) {
 			item := fmt.Sprintf("a command with rules version %d", number)
 			reader.Fail(&newerVersionError{item, h.writer})
-		} else if h.rules == version.FirstRules { // such a command never has this header
+		} else if h.rules == version.UnversionedRules { // such a command never has this header
 			reader.Fail(errors.New("missing rules version in command header"))
 		}
 		h.kind = reader.Byte()
 	}
 
-	if h.kind == kindNamed && h.rules >= version.SecondRules {
+	if h.kind == kindNamed && h.rules >= version.RetractionRules {
 		h.caller = reader.Text()
 		h.kind = reader.Byte()
 		if !mayNameCaller(h.kind, h.rules) {
@@ -523,7 +524,7 @@ func (h *commandHeaders) read(reader *fieldReader, known version.Rules) {
 		}
 	}
 
-	if h.kind == kindNoted && h.rules >= version.SixthRules {
+	if h.kind == kindNoted && h.rules >= version.SharedUnlinkRules {
 		h.note = reader.Bytes()
 		h.kind = reader.Byte()
 		if h.kind != kindPolicy {
@@ -531,7 +532,7 @@ func (h *commandHeaders) read(reader *fieldReader, known version.Rules) {
 		}
 	}
 
-	if h.kind == kindRequested && h.rules >= version.TenthRules {
+	if h.kind == kindRequested && h.rules >= version.CorrectionRules {
 		h.request.Digest = reader.array()
 		h.request.Copies = int(min(reader.Uvarint(), math.MaxInt32))
 		h.request.IsLive = reader.bool()
@@ -542,7 +543,7 @@ func (h *commandHeaders) read(reader *fieldReader, known version.Rules) {
 		}
 	}
 
-	if h.kind == kindNumbered && h.rules >= version.FourthRules {
+	if h.kind == kindNumbered && h.rules >= version.ImportUndoRules {
 		h.importNumber = reader.Uvarint()
 		h.rows = reader.Bytes()
 		h.kind = reader.Byte()
@@ -559,9 +560,9 @@ func mayNameCaller(kind byte, rulesVersion version.Rules) bool {
 	case kindWrite, kindImport, kindNumbered:
 		return true
 	case kindRequested:
-		return rulesVersion >= version.TenthRules
+		return rulesVersion >= version.CorrectionRules
 	case kindPolicy, kindNoted:
-		return rulesVersion >= version.SixthRules
+		return rulesVersion >= version.SharedUnlinkRules
 	default:
 		return false
 	}
@@ -653,10 +654,10 @@ func decodeRestore(reader *fieldReader, rulesVersion version.Rules) *RestoreComm
 // knownRestoreOptions returns the mask of the restore options that the given rules support.
 func knownRestoreOptions(rulesVersion version.Rules) byte {
 	known := byte(restoreReplaces)
-	if rulesVersion >= version.ThirdRules {
+	if rulesVersion >= version.ReplayTimeRules {
 		known |= restoreKeepsDenials
 	}
-	if rulesVersion >= version.FifthRules {
+	if rulesVersion >= version.StrictAttributeRules {
 		known |= restoreHasSize
 	}
 	return known

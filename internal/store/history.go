@@ -251,16 +251,16 @@ func (e *storedEvent) decodeAfterHeader(key, encoded []byte, header eventHeader)
 func (e *storedEvent) requiredRules() version.Rules {
 	rules := e.event.RequiredRules()
 
-	// An import that resent the event may be stored as just its number, which requires SixthRules.
-	// Such entries have a zero recordedAt: see recording.replayedBy.
+	// An import that resent the event may be stored as just its number, which requires
+	// SharedUnlinkRules. Such entries have a zero recordedAt: see recording.replayedBy.
 	isReplay := func(r recording) bool { return r.recordedAt == 0 }
 	switch {
 	case slices.ContainsFunc(e.recordings, isReplay):
-		return max(rules, version.SixthRules)
+		return max(rules, version.SharedUnlinkRules)
 	case len(e.recordings) > 0:
-		return max(rules, version.FourthRules)
+		return max(rules, version.ImportUndoRules)
 	case e.caller != "":
-		return max(rules, version.SecondRules)
+		return max(rules, version.RetractionRules)
 	default:
 		return rules
 	}

@@ -109,13 +109,13 @@ func TestStoredEventRequiresRulesOfAllParts(t *testing.T) {
 		stored storedEvent
 		ofPart version.Rules
 	}{
-		"no optional part":     {storedEvent{}, version.FirstRules},
-		"a caller":             {storedEvent{caller: "crm"}, version.SecondRules},
-		"a recording":          {storedEvent{recordings: once}, version.FourthRules},
-		"a replayed recording": {storedEvent{recordings: replayed}, version.SixthRules},
+		"no optional part":     {storedEvent{}, version.UnversionedRules},
+		"a caller":             {storedEvent{caller: "crm"}, version.RetractionRules},
+		"a recording":          {storedEvent{recordings: once}, version.ImportUndoRules},
+		"a replayed recording": {storedEvent{recordings: replayed}, version.SharedUnlinkRules},
 	} {
 		for e, want := range map[*event.Event]version.Rules{
-			&plain: tt.ofPart, &live: version.SeventhRules,
+			&plain: tt.ofPart, &live: version.VerbatimRules,
 		} {
 			tt.stored.event = e
 			if got := tt.stored.requiredRules(); got != want {

@@ -273,7 +273,7 @@ func (i *importState) encode() []byte {
 	value := binary.AppendUvarint([]byte{valueFormat}, uint64(i.undoneAt))
 	value = appendBytes(value, []byte(i.tenant))
 
-	// Omit an empty caller, which keeps the encoding the same as before SixthRules.
+	// Omit an empty caller, which keeps the encoding the same as before SharedUnlinkRules.
 	if i.caller == "" {
 		return value
 	}

@@ -120,11 +120,11 @@ func (i *inspector) add(key, value []byte) error {
 	case prefixLinks:
 		return i.addLinks(key, value)
 	case prefixEvidence:
-		i.require(version.ThirdRules)
+		i.require(version.ReplayTimeRules)
 		_, err := decodeEvidence(key, value)
 		return err
 	case prefixRestore, prefixGap:
-		i.require(version.ThirdRules)
+		i.require(version.ReplayTimeRules)
 		_, _, err := decodeGap(key, value)
 		return err
 	case prefixRequest:
@@ -137,10 +137,10 @@ func (i *inspector) add(key, value []byte) error {
 		_, _, err := parseDueKey(key)
 		return err
 	case prefixImport:
-		i.require(version.FourthRules)
+		i.require(version.ImportUndoRules)
 		imported, err := decodeImport(key, value)
 		if imported.caller != "" {
-			i.require(version.SixthRules)
+			i.require(version.SharedUnlinkRules)
 		}
 		return err
 	case prefixImported:
@@ -148,7 +148,7 @@ func (i *inspector) add(key, value []byte) error {
 	case prefixPolicy:
 		return i.addPolicy(key, value)
 	case prefixRetention, prefixPurged:
-		i.require(version.EighthRules)
+		i.require(version.LinkedReplayRules)
 		return i.ledger.db.Set(key, value, pebble.NoSync)
 	case prefixName, prefixTenant, prefixMeta, prefixLearner:
 		return i.ledger.db.Set(key, value, pebble.NoSync) // finish verifies these pairs

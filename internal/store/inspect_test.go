@@ -128,7 +128,10 @@ func TestBackupNeedsItsEventsRules(t *testing.T) {
 	for _, tt := range []struct {
 		write event.Event
 		want  version.Rules
-	}{{mistaken, version.FirstRules}, {retractionOf(firstStamp, mistaken), version.SecondRules}} {
+	}{
+		{mistaken, version.UnversionedRules},
+		{retractionOf(firstStamp, mistaken), version.RetractionRules},
+	} {
 		i, err := newInspector(rules.KnownRules())
 		if err != nil {
 			t.Fatal(err)

@@ -427,8 +427,9 @@ func TestUnlinkKeepsOthersTogether(t *testing.T) {
 			}
 			events := history(t, f.store, old)
 			unlinked := events[len(events)-1].Event
-			if got := unlinked.RequiredRules(); got < version.SixthRules {
-				t.Errorf("RequiredRules() = %d for %+v, want at least SixthRules", got, unlinked)
+			if got := unlinked.RequiredRules(); got < version.SharedUnlinkRules {
+				t.Errorf("RequiredRules() = %d for %+v, want at least SharedUnlinkRules",
+					got, unlinked)
 			}
 			write(KeyedEvent{customer, eventAt(event.Objected, 0)})
 			if _, web := f.decisions(phone); web == test.linked {

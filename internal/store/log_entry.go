@@ -16,7 +16,7 @@ import (
 //
 //	2 | stamp | commands, each preceded by its length | CRC-32C of everything before, 4 bytes
 //
-// Versions that support version.SecondRules also read format 3:
+// Versions that support version.RetractionRules also read format 3:
 //
 //	3 | length and version of the writing program | stamp | now | due by | commands | CRC-32C
 //
@@ -54,7 +54,7 @@ func EntryOf(stamp consent.Time, commands [][]byte) []byte {
 }
 
 // EncodeClockedEntry returns an entry of format 3. writer is the version of the running program.
-// Every replica that applies the entry must know version.SecondRules.
+// Every replica that applies the entry must know version.RetractionRules.
 func EncodeClockedEntry(times EntryTimes, writer string, commands []Command) []byte {
 	return ClockedEntryOf(times, writer, encodeAll(commands))
 }
@@ -141,12 +141,12 @@ func countCommands(reader fieldReader) int {
 // readEntryHeader reads the fields that precede an entry's commands. It sets the reader's error if
 // the entry's format requires a newer rules version than the given one.
 func readEntryHeader(reader *fieldReader, known version.Rules) (decoded decodedEntry) {
-	// Without support for SecondRules, format 3 is treated as an unknown future format.
+	// Without support for RetractionRules, format 3 is treated as an unknown future format.
 	switch format := reader.Byte(); {
 	case format == plainFormat:
 		stamp := reader.time()
 		decoded.EntryTimes = EntryTimes{Stamp: stamp, Now: stamp, DueBy: stamp}
-	case format == clockedFormat && known >= version.SecondRules:
+	case format == clockedFormat && known >= version.RetractionRules:
 		decoded.clocked = true
 		reader.Bytes() // the writer's version
 		decoded.Stamp = readValidTime(reader)

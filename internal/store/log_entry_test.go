@@ -37,18 +37,19 @@ func exampleCommands() []Command {
 		}},
 		{Write: &WriteCommand{Tenant: "empty"}},
 		{
-			Member: &MemberCommand{ID: "node-3", StaysLearner: true}, Rules: version.SecondRules,
+			Member: &MemberCommand{ID: "node-3", StaysLearner: true},
+			Rules:  version.RetractionRules,
 			Writer: "v0.2.0",
 		},
 		{
 			Write: &WriteCommand{Tenant: testTenant, Caller: "shop-web", Events: []KeyedEvent{
 				{nthKey(1), event.Event{Kind: event.Withdrawn}},
 			}},
-			Rules: version.SecondRules, Writer: "v0.2.0",
+			Rules: version.RetractionRules, Writer: "v0.2.0",
 		},
 		{
 			Write: &WriteCommand{Tenant: testTenant, Caller: "crm", Import: true},
-			Rules: version.SecondRules,
+			Rules: version.RetractionRules,
 		},
 		{
 			Write: &WriteCommand{
@@ -59,24 +60,27 @@ func exampleCommands() []Command {
 					{nthKey(1), event.Event{Kind: event.Suppressed}},
 				},
 			},
-			Rules: version.FourthRules,
+			Rules: version.ImportUndoRules,
 		},
-		{Import: &ImportCommand{Tenant: testTenant}, Rules: version.FourthRules},
-		{Bound: &BoundCommand{Bound: 30 * time.Second}, Rules: version.FifthRules},
-		{Bound: &BoundCommand{LoweredAt: 1 << 40}, Rules: version.FifthRules},
+		{Import: &ImportCommand{Tenant: testTenant}, Rules: version.ImportUndoRules},
+		{Bound: &BoundCommand{Bound: 30 * time.Second}, Rules: version.StrictAttributeRules},
+		{Bound: &BoundCommand{LoweredAt: 1 << 40}, Rules: version.StrictAttributeRules},
 		{
 			Import: &ImportCommand{
 				Tenant: testTenant, Number: 1 << 40, Subjects: []Key{nthKey(1), nthKey(2)},
 			},
-			Rules: version.FourthRules,
+			Rules: version.ImportUndoRules,
 		},
-		{Retention: &retention.Command{Step: retention.Tick, Epoch: 5}, Rules: version.EighthRules},
+		{
+			Retention: &retention.Command{Step: retention.Tick, Epoch: 5},
+			Rules:     version.LinkedReplayRules,
+		},
 		{
 			Retention: &retention.Command{
 				Step: retention.DeleteExpired, Epoch: 1 << 60, Tenant: rules.MaxTenant,
 				Policy: 300, Floor: firstStamp, Subjects: []Key{nthKey(1), nthKey(2)},
 			},
-			Rules: version.EighthRules,
+			Rules: version.LinkedReplayRules,
 		},
 	}
 }
@@ -183,7 +187,7 @@ func TestEntryRefusesUnknownFields(t *testing.T) {
 			}, make([]byte, 17)...)...)...),
 		},
 		{
-			"a caller by the first rules",
+			"a caller without a rules version",
 			append([]byte{plainFormat}, head(append([]byte{
 				4 + 17, kindNamed, 1, 'a', kindWrite,
 			}, make([]byte, 17)...)...)...),
@@ -229,7 +233,7 @@ func TestEntryFormatsAreStable(t *testing.T) {
 			},
 		}}}
 	wrapped := Command{
-		Member: &MemberCommand{ID: "n1"}, Rules: version.SecondRules, Writer: "v0.2.0",
+		Member: &MemberCommand{ID: "n1"}, Rules: version.RetractionRules, Writer: "v0.2.0",
 	}
 	tests := []struct {
 		name  string

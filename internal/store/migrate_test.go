@@ -147,7 +147,7 @@ func writeOldDirectory(t *testing.T, stream []byte) *testcrash.Disk {
 func TestMigrationSurvivesKills(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	disk := writeOldDirectory(t, loadOldLog(t, version.SecondRules).End.Snapshot)
+	disk := writeOldDirectory(t, loadOldLog(t, version.RetractionRules).End.Snapshot)
 
 	var mu sync.Mutex
 	var killed []*testcrash.Disk
@@ -240,7 +240,7 @@ func TestOwnStateSettlesAllPrefixes(t *testing.T) {
 func TestAgreementAfterRestore(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
-	old := loadOldLog(t, version.FifthRules)
+	old := loadOldLog(t, version.StrictAttributeRules)
 	var migrated bytes.Buffer
 	if err := MigrateStream(Options{}, bytes.NewReader(old.End.Snapshot), &migrated); err != nil {
 		t.Fatal(err)

@@ -59,9 +59,9 @@ func completeEvent(txn *entryTxn, keyed *KeyedEvent, isRestored bool) {
 // different rules versions, and the field encodes which behavior applies: see event.UnlinkMode.
 func idsOfUnlinked(key Key, writtenBy version.Rules, isRestored bool) []Key {
 	switch {
-	case writtenBy < version.FifthRules:
+	case writtenBy < version.StrictAttributeRules:
 		return event.EncodeUnlinkMode(event.Dissolve, key)
-	case writtenBy == version.FifthRules, isRestored:
+	case writtenBy == version.StrictAttributeRules, isRestored:
 		// A restored unlink without a mode comes from an older release, where unlinked ids shared
 		// no events.
 		return event.EncodeUnlinkMode(event.Leave, key)
@@ -72,7 +72,7 @@ func idsOfUnlinked(key Key, writtenBy version.Rules, isRestored bool) []Key {
 
 // recordsReplays reports whether the given rules store replays as new events. The first two
 // releases detected a replay only if its timestamp matched, or if a list was imported again.
-func recordsReplays(writtenBy version.Rules) bool { return writtenBy < version.ThirdRules }
+func recordsReplays(writtenBy version.Rules) bool { return writtenBy < version.ReplayTimeRules }
 
 // recordsReplayOf is called for an event that this release would drop as a replay. It reports
 // whether the release that wrote the command may have stored it anyway. Under outdated rules, that
@@ -135,7 +135,7 @@ const longestDelivery = 10 * 1000
 // to one of the first two releases. Later releases flag this with event.Event.Stamped. For the
 // first two, it is inferred from an event time at or shortly before the event's arrival.
 func lacksStampedMark(ev *event.Event, writtenBy version.Rules, arrival consent.Time) bool {
-	if writtenBy >= version.ThirdRules {
+	if writtenBy >= version.ReplayTimeRules {
 		return false
 	}
 
@@ -159,7 +159,7 @@ func (s *pendingSubject) markStamped(stored *storedEvent) {
 // predatesCorrections reports whether the current command is from before the log corrected events.
 // Such a command isn't outdated, and must have exactly the result that it had in its release. A
 // replica that is upgraded after a crash may apply it again, while the others don't.
-func (txn *entryTxn) predatesCorrections() bool { return txn.rules < version.TenthRules }
+func (txn *entryTxn) predatesCorrections() bool { return txn.rules < version.CorrectionRules }
 
 // onlyNamedRenewal returns the renewal that added names in Event.Replaces, if there is one. A
 // command that predatesCorrections replaces no other.

@@ -42,11 +42,11 @@ type interruptedRefold struct {
 	Entry    []byte // the next log entry, which refolds another third
 }
 
-// loadOldLog returns the recorded log for a rules version from FirstRules to SeventhRules. The log
-// for SecondRules has more than 300 records.
+// loadOldLog returns the recorded log for a rules version from UnversionedRules to VerbatimRules.
+// The log for RetractionRules has more than 300 records.
 func loadOldLog(tb testing.TB, rulesVersion version.Rules) *oldLog {
 	tb.Helper()
-	name := fmt.Sprintf("rules-%d.gob.gz", rulesVersion-version.FirstRules+1)
+	name := fmt.Sprintf("rules-%d.gob.gz", rulesVersion-version.UnversionedRules+1)
 	return loadRecorded[*oldLog](tb, name)
 }
 

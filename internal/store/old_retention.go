@@ -9,7 +9,7 @@ import (
 
 // hasOldRetention reports whether the current command follows the forget_after rules of 0.6.0. A
 // consent or policy that was rejected under them must stay rejected when its log entry is replayed.
-func (txn *entryTxn) hasOldRetention() bool { return txn.rules < version.NinthRules }
+func (txn *entryTxn) hasOldRetention() bool { return txn.rules < version.UntimedConsentRules }
 
 // writeNew wraps writeEvents for client writes. Under the rules of 0.6.0, it skips consents that
 // may replay an event that retention has deleted, and reports them as Superseded.

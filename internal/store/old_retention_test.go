@@ -11,8 +11,8 @@ import (
 	"github.com/consentd/consentd/internal/rules/version"
 )
 
-func byEighthRules(command Command) Command {
-	command.Rules = version.EighthRules
+func byLinkedReplayRules(command Command) Command {
+	command.Rules = version.LinkedReplayRules
 	return command
 }
 
@@ -34,7 +34,7 @@ func TestOldRetentionDropsUntimedConsents(t *testing.T) {
 	number := f.beginImport()
 	write := f.importRows(number, anna, granted(0, "ads"), eventAt(event.Objected, 0, "stats"))
 	write.Write.Events[1].Key = bert
-	checkEffects(t, f.apply(byEighthRules(write))[0], event.Superseded, event.Applied)
+	checkEffects(t, f.apply(byLinkedReplayRules(write))[0], event.Superseded, event.Applied)
 
 	rows, err := f.store.ImportedSubjects(testTenant, number, nil, 10)
 	if err != nil || len(rows) != 1 || rows[0].Key != bert || rows[0].Row != 2 {
@@ -50,7 +50,7 @@ func TestOldRetentionKeepsForgetAfter(t *testing.T) {
 	put := Command{Policy: &PolicyCommand{
 		Tenant: testTenant, RequestID: f.id(), Document: []byte(keepingPolicy),
 	}}
-	if err := f.commit(byEighthRules(put)); !errors.Is(err, consent.ErrUpgrade) {
+	if err := f.commit(byLinkedReplayRules(put)); !errors.Is(err, consent.ErrUpgrade) {
 		t.Errorf("commit(policy without forget_after) = %v, want ErrUpgrade", err)
 	}
 
@@ -67,7 +67,7 @@ func TestOldRetentionKeepsForgetAfter(t *testing.T) {
 		{Step: RestoreFinish},
 	} {
 		step.Epoch = restoredEpoch
-		err = errors.Join(err, f.commit(byEighthRules(Command{Restore: &step})))
+		err = errors.Join(err, f.commit(byLinkedReplayRules(Command{Restore: &step})))
 	}
 	if !errors.Is(err, consent.ErrUpgrade) || f.store.Restoring() {
 		t.Errorf("restoring a policy without forget_after = %v, want ErrUpgrade and an aborted "+
@@ -83,7 +83,7 @@ func TestOldRetentionDeletesUndatedConsents(t *testing.T) {
 	f.importUndated(anna)
 	f.age()
 
-	f.mustApply(byEighthRules(f.step(retention.DeleteExpired, anna)))
+	f.mustApply(byLinkedReplayRules(f.step(retention.DeleteExpired, anna)))
 	if f.record(anna) != nil {
 		t.Error("record exists after DeleteExpired, want it deleted as in 0.6.0")
 	}

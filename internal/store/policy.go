@@ -185,8 +185,8 @@ const (
 // compatibility with older releases.
 func appendPolicy(dst []byte, stored *backend.PolicyVersion) []byte {
 	switch {
-	case stored.Rules == version.FirstRules:
-		// Policy commands of the first rules version have no Caller or Note to encode.
+	case stored.Rules == version.UnversionedRules:
+		// Policy commands under UnversionedRules have no Caller or Note to encode.
 		dst = append(dst, valueFormat)
 	case len(stored.Note) > 0:
 		dst = binary.AppendUvarint(append(dst, notedFormat), uint64(stored.Rules))
@@ -240,7 +240,7 @@ func readPolicyRules(value []byte) (fieldReader, version.Rules) {
 	// unknown formats.
 	hasRules := len(value) > 0 && value[0] >= ruledFormat && value[0] <= notedFormat
 	if !hasRules {
-		return readValue(value), version.FirstRules
+		return readValue(value), version.UnversionedRules
 	}
 
 	reader := readFields(value[1:])

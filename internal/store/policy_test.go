@@ -19,7 +19,8 @@ import (
 )
 
 // shopPolicy returns the example shop policy, with a trailing comment that makes each version a
-// distinct document. It strips the keys that FirstRules doesn't support, such as letter texts.
+// distinct document. It strips the keys that UnversionedRules doesn't support, such as letter
+// texts.
 func shopPolicy(tb testing.TB, number int) []byte {
 	tb.Helper()
 	document, err := os.ReadFile("../../examples/shop/policy.yaml")
@@ -236,11 +237,11 @@ func TestPolicyFormats(t *testing.T) {
 	t.Parallel()
 	for value, want := range map[string]backend.PolicyVersion{
 		"\x02\x07\x09doc":                {},
-		"\x03\x04\x07\x09doc":            {Rules: version.FifthRules},
-		"\x04\x05\x03dpo\x07\x09doc":     {Rules: version.SixthRules, Caller: "dpo"},
-		"\x05\x05\x00\x03why\x07\x09doc": {Rules: version.SixthRules, Note: []byte("why")},
+		"\x03\x04\x07\x09doc":            {Rules: version.StrictAttributeRules},
+		"\x04\x05\x03dpo\x07\x09doc":     {Rules: version.SharedUnlinkRules, Caller: "dpo"},
+		"\x05\x05\x00\x03why\x07\x09doc": {Rules: version.SharedUnlinkRules, Note: []byte("why")},
 		"\x05\x05\x03dpo\x03why\x07\x09doc": {
-			Rules: version.SixthRules, Caller: "dpo", Note: []byte("why"),
+			Rules: version.SharedUnlinkRules, Caller: "dpo", Note: []byte("why"),
 		},
 	} {
 		want.PutAt, want.Revision.Index, want.Document = 7, 9, []byte("doc")
@@ -265,7 +266,7 @@ func TestRetryWithAnotherNote(t *testing.T) {
 	put := &PolicyCommand{Tenant: testTenant, RequestID: f.id(), Document: shopPolicy(t, 1)}
 	for _, note := range []string{"15 people", "12 people", ""} {
 		put.Note = []byte(note)
-		r := f.apply(Command{Policy: put, Rules: version.SixthRules})[0]
+		r := f.apply(Command{Policy: put, Rules: version.SharedUnlinkRules})[0]
 		if r.Err != nil || !r.PolicyChanged {
 			t.Errorf("apply(policy with note %q) = %+v, want PolicyChanged and no error", note, r)
 		}

@@ -364,8 +364,8 @@ func (p *syncedPerson) nextWrite(f *feeder, rulesVersion version.Rules) (events 
 		}
 
 		e := p.nextEvent(f.stamp, f.foldedEvents(id))
-		e.SaleDayAssumed = e.SaleDayAssumed && rulesVersion >= version.SeventhRules
-		e.Unique = e.MayBeUnique() && rulesVersion >= version.TenthRules && !p.oneIn(3)
+		e.SaleDayAssumed = e.SaleDayAssumed && rulesVersion >= version.VerbatimRules
+		e.Unique = e.MayBeUnique() && rulesVersion >= version.CorrectionRules && !p.oneIn(3)
 		p.story += fmt.Sprintf("\n  id %d: %s", slices.Index(p.ids, id), eventText(&e))
 		if e.Kind == event.Linked {
 			events = append(events, linkEvents(e.OccurredAt, slices.Clone(p.ids)...)...)

@@ -232,7 +232,7 @@ func TestBuilderFollowsOptOuts(t *testing.T) {
 func TestRestoreTimeoutByRules(t *testing.T) {
 	t.Parallel()
 	for rules, timeout := range map[version.Rules]consent.Time{
-		version.SeventhRules: 5 * second, version.EighthRules: 30 * second,
+		version.VerbatimRules: 5 * second, version.LinkedReplayRules: 30 * second,
 	} {
 		f := restoreTarget(t, Options{Changes: fewChanges})
 		piece := &RestoreCommand{Epoch: restoredEpoch, Replace: true, Piece: []byte("half")}
@@ -260,9 +260,9 @@ func TestRestoreIntoManyOptOuts(t *testing.T) {
 		lastEvent           event.Event
 		wantFirst, wantLast error
 	}{
-		{"only opt-outs", version.EighthRules, eventAt(event.Withdrawn, 0), nil, nil},
-		{"a consent", version.EighthRules, granted(0, "games"), nil, ErrNotEmpty},
-		{"older rules", version.SeventhRules, granted(0, "games"), ErrNotEmpty, errRestoreEnded},
+		{"only opt-outs", version.LinkedReplayRules, eventAt(event.Withdrawn, 0), nil, nil},
+		{"a consent", version.LinkedReplayRules, granted(0, "games"), nil, ErrNotEmpty},
+		{"older rules", version.VerbatimRules, granted(0, "games"), ErrNotEmpty, errRestoreEnded},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))

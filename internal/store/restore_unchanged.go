@@ -111,11 +111,11 @@ func (k *survivorKeeper) maySkip(subject Key, copied *historyCopy) (bool, error)
 		return false, err
 	}
 
-	// Don't skip a record from before SeventhRules, because k.add may upgrade its format. Only
+	// Don't skip a record from before VerbatimRules, because k.add may upgrade its format. Only
 	// records without facts can still be that old. The cutoff isn't version.OldestFold, which
 	// changes between releases, because all releases must skip the same records.
 	replaced, restored := k.recordsOf(subject)
-	isRecent := len(restored) > 0 && restored.FoldedBy() >= version.SeventhRules
+	isRecent := len(restored) > 0 && restored.FoldedBy() >= version.VerbatimRules
 	if !isRecent || !hasSameFacts(replaced, restored) {
 		return false, nil
 	}

@@ -74,13 +74,13 @@ func TestUnknownRetentionCommandsAreRefused(t *testing.T) {
 	t.Parallel()
 	for name, command := range map[string]Command{
 		"a later step": {
-			Retention: &retention.Command{Step: retention.Steps}, Rules: version.EighthRules,
+			Retention: &retention.Command{Step: retention.Steps}, Rules: version.LinkedReplayRules,
 		},
 		"too high a tenant": {
 			Retention: &retention.Command{Tenant: rules.MaxTenant + 1},
-			Rules:     version.EighthRules,
+			Rules:     version.LinkedReplayRules,
 		},
-		"older rules": {Retention: &retention.Command{}, Rules: version.SeventhRules},
+		"older rules": {Retention: &retention.Command{}, Rules: version.VerbatimRules},
 	} {
 		_, err := decodeCommand(EncodeCommand(command), version.NewestRules)
 		if err == nil || !strings.Contains(err.Error(), "upgrade") {

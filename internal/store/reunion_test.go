@@ -53,7 +53,7 @@ func (s *linkStory) write(step string) {
 	var events []KeyedEvent
 	switch words := strings.Fields(step); words[0] {
 	case "old":
-		s.rules = version.SixthRules
+		s.rules = version.SharedUnlinkRules
 		return
 	case "upgrade":
 		s.rules = version.NewestRules

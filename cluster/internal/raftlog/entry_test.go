@@ -29,7 +29,7 @@ func largePiece() store.Command {
 }
 
 func TestOnlyPiecesAreCompressed(t *testing.T) {
-	refold := store.Command{Rules: version.EighthRules}
+	refold := store.Command{Rules: version.LinkedReplayRules}
 	refold.Refold = &store.RefoldCommand{Subjects: make([]store.Key, 5000)}
 	for name, tt := range map[string]struct {
 		command      store.Command

@@ -31,21 +31,21 @@ const (
 func (e *Event) RequiredRules() version.Rules {
 	switch {
 	case e.Unique, e.Lead != 0, e.OfMinor:
-		return version.TenthRules
+		return version.CorrectionRules
 	case e.SaleDayAssumed, e.Verbatim, e.Timed, e.Live, e.MovedBy != 0, e.Replaces != 0,
 		e.Prompt, e.Anew:
-		return version.SeventhRules
+		return version.VerbatimRules
 	case len(e.Dormant) > 0:
-		return version.SixthRules
+		return version.SharedUnlinkRules
 	case e.Kind == Unlinked && e.UnlinkMode() == LeaveAndShare:
-		return version.SixthRules
+		return version.SharedUnlinkRules
 	case e.Kind == Unlinked && e.UnlinkMode() == Leave:
-		return version.FifthRules
+		return version.StrictAttributeRules
 	case e.Stamped || e.Objection == ObjectionProfiling:
-		return version.ThirdRules
+		return version.ReplayTimeRules
 	case e.Undated || e.Attributes.LastSale != nil,
 		e.Kind == AttributesSet && len(e.Scope.Permissions) > 0:
-		return version.SecondRules
+		return version.RetractionRules
 	}
 	return e.Kind.rule().since
 }

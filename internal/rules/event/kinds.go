@@ -143,14 +143,14 @@ var kindRules = [...]kindRule{
 		name:         "retracted",
 		scope:        scopeSubject,
 		allows:       true,
-		since:        version.SecondRules,
+		since:        version.RetractionRules,
 		changesLinks: true,
 	},
 	Linked: {
 		name:         "linked",
 		scope:        scopeSubject,
 		limits:       true,
-		since:        version.SecondRules,
+		since:        version.RetractionRules,
 		changesLinks: true,
 	},
 	// A restore keeps events with the limits flag even if the backup lacks them. Linked has the
@@ -160,7 +160,7 @@ var kindRules = [...]kindRule{
 		scope:        scopeSubject,
 		allows:       true,
 		limits:       true,
-		since:        version.SecondRules,
+		since:        version.RetractionRules,
 		changesLinks: true,
 	},
 }

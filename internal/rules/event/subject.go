@@ -37,12 +37,13 @@ type UnlinkMode int
 
 const (
 	// Dissolve unlinks the id, and also unlinks the person's other ids from each other. It was
-	// written by rules versions up to FourthRules.
+	// written by rules versions up to ImportUndoRules.
 	Dissolve UnlinkMode = iota
-	// Leave removes the id from its group, and ends all sharing. It was written under FifthRules.
+	// Leave removes the id from its group, and ends all sharing. It was written under
+	// StrictAttributeRules.
 	Leave
 	// LeaveAndShare removes the id from its group, but both sides keep the blocking events shared
-	// so far. It is written by all rule versions after FifthRules.
+	// so far. It is written by all rule versions after StrictAttributeRules.
 	LeaveAndShare
 )
 

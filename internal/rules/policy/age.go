@@ -48,10 +48,10 @@ func (p *Permission) AgeOfConsentAt(country [2]byte, at consent.Time) int {
 // ages parses age_of_consent into a permission. The value either applies to all countries, or is a
 // mapping with a default and per-country overrides. least is the minimum accepted age.
 func (p *parser) ages(n node, to *Permission, least uint64) bool {
-	// ThirdRules added the scalar form, and FifthRules the form with dates. Parsing with older
-	// rules must reject both, to match replicas of those releases.
-	isOneAge := p.rules >= version.ThirdRules && n.Kind == yaml.ScalarNode && !n.IsNull()
-	if isOneAge || (p.rules >= version.FifthRules && isDated(n.Node)) {
+	// ReplayTimeRules added the scalar form, and StrictAttributeRules the form with dates. Parsing
+	// with older rules must reject both, to match replicas of those releases.
+	isOneAge := p.rules >= version.ReplayTimeRules && n.Kind == yaml.ScalarNode && !n.IsNull()
+	if isOneAge || (p.rules >= version.StrictAttributeRules && isDated(n.Node)) {
 		// Setting one age for all countries also clears the inherited per-country overrides.
 		to.AgeByCountry, to.AgesByCountry = nil, nil
 		return p.defaultAges(n, to, least)
@@ -126,7 +126,7 @@ func isDated(n *yaml.Node) bool { return n.Kind == yaml.SequenceNode || valueOf(
 func (p *parser) agesFrom(n node, least uint64) (ages []AgeFrom, ok bool) {
 	items := []node{n}
 	ok = true
-	if p.rules >= version.FifthRules && n.Kind == yaml.SequenceNode {
+	if p.rules >= version.StrictAttributeRules && n.Kind == yaml.SequenceNode {
 		items = n.Items()
 		ok = p.NotEmpty(n)
 	}
@@ -147,11 +147,11 @@ func (p *parser) agesFrom(n node, least uint64) (ages []AgeFrom, ok bool) {
 	return ages, ok
 }
 
-// ageFrom parses one age: a number or, since FifthRules, an {age, from} mapping.
+// ageFrom parses one age: a number or, since StrictAttributeRules, an {age, from} mapping.
 func (p *parser) ageFrom(n node, least uint64) (limit AgeFrom, ok bool) {
 	readAge := integer(p, &limit.Age, least, AdultAge)
 	switch {
-	case p.rules < version.FifthRules || n.Kind != yaml.MappingNode:
+	case p.rules < version.StrictAttributeRules || n.Kind != yaml.MappingNode:
 		ok = readAge(n, n)
 	case valueOf(n.Node, "age") == nil:
 		p.Add(n, "missing age: use the form {age: 15, from: 2024-01-31}")

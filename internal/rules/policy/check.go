@@ -45,9 +45,9 @@ func (p *parser) checkPermission(d *draft) {
 	isExempt := d.ErasureExemption != "" || d.RestrictionExemption != ""
 	refuse := func(key, message string) { p.Add(d.at(key), "%s", message) }
 
-	// Direct marketing without channels is valid from SecondRules on. Keep rejecting it under
-	// FirstRules: the set of documents that a rules version accepts must never change.
-	if d.DirectMarketing && d.Kind == event.KindNone && p.rules < version.SecondRules {
+	// Direct marketing without channels is valid from RetractionRules on. Keep rejecting it under
+	// UnversionedRules: the set of documents that a rules version accepts must never change.
+	if d.DirectMarketing && d.Kind == event.KindNone && p.rules < version.RetractionRules {
 		refuse("direct_marketing",
 			"direct marketing needs channels, because the rules of Sec. 7 UWG depend on them: "+
 				"list them under channels")
@@ -153,10 +153,10 @@ func (k unusedKeys) add(d *draft, rules version.Rules) {
 	add("confirm_by_reference", d.ConfirmByReference, d.DoubleOptIn, "double_opt_in: true")
 	add("strictly_necessary", d.StrictlyNecessary, d.TerminalEquipment, "terminal_equipment: true")
 
-	// The "relationships" key limits the basis legitimate_interest. From rules version ThirdRules
-	// on, it also limits presumed_consent.
+	// The "relationships" key limits the basis legitimate_interest. From rules version
+	// ReplayTimeRules on, it also limits presumed_consent.
 	hasInterest := d.HasBasis(consent.BasisLegitimateInterest)
-	limitsPresumed := rules >= version.ThirdRules && d.HasBasis(consent.BasisPresumedConsent)
+	limitsPresumed := rules >= version.ReplayTimeRules && d.HasBasis(consent.BasisPresumedConsent)
 	add("relationships", d.Relationships != 0, hasInterest || limitsPresumed,
 		"legitimate_interest or presumed_consent among the bases")
 

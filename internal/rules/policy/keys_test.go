@@ -13,14 +13,15 @@ import (
 // TestKeysHaveRules checks that a policy key is accepted only from the rules version that added it.
 func TestKeysHaveRules(t *testing.T) {
 	for by, known := range map[version.Rules]bool{
-		version.FirstRules: false, version.SecondRules: true, version.SecondRules + 1: true,
+		version.UnversionedRules: false, version.RetractionRules: true,
+		version.RetractionRules + 1: true,
 	} {
 		p := parser{rules: by}
 		root, _ := p.Root([]byte("old: 1\nadded: 1\n"))
 		read := 0
 		take := func(_, _ node) bool { read++; return true }
 		readers := keys{"old": take}
-		p.addKeysSince(version.SecondRules, readers, keys{"added": take})
+		p.addKeysSince(version.RetractionRules, readers, keys{"added": take})
 		p.Object(root, readers)
 		if (read == 2) != known || (len(p.Faults) == 0) != known {
 			t.Errorf("rules version %d: new key parsed = %t, errors = %v, want %t, error: %t",

@@ -174,10 +174,10 @@ func (p *parser) topLevel(root node) (sections map[string]node) {
 		"notice":         later,
 		"purposes":       later,
 	}
-	p.addKeysSince(version.SecondRules, known, keys{"tcf": later})
-	p.addKeysSince(version.ThirdRules, known, keys{marketingKey: later})
-	p.addKeysSince(version.FifthRules, known, p.dataTexts(&p.defaults))
-	p.addKeysSince(version.SixthRules, known,
+	p.addKeysSince(version.RetractionRules, known, keys{"tcf": later})
+	p.addKeysSince(version.ReplayTimeRules, known, keys{marketingKey: later})
+	p.addKeysSince(version.StrictAttributeRules, known, p.dataTexts(&p.defaults))
+	p.addKeysSince(version.SharedUnlinkRules, known,
 		keys{"controller": into(&p.policy.Controller, p.texts)})
 
 	p.Object(root, known)
@@ -343,11 +343,11 @@ func (p *parser) purpose(key, value node) bool {
 			channels = value
 			return true
 		}
-		p.addKeysSince(version.ThirdRules, known, keys{
+		p.addKeysSince(version.ReplayTimeRules, known, keys{
 			"title":              into(&purpose.Titles, p.texts),
 			"public_description": into(&purpose.Descriptions, p.texts),
 		})
-		p.addKeysSince(version.FifthRules, known, p.dataTexts(&purpose.Permission))
+		p.addKeysSince(version.StrictAttributeRules, known, p.dataTexts(&purpose.Permission))
 
 		if !p.Object(value, known) {
 			purpose.invalid = true
@@ -409,9 +409,9 @@ func (p *parser) addPermissions(drafts []*draft) {
 	for _, d := range drafts {
 		d.assumeSafeDefaults(reachesPeople)
 
-		// Since SixthRules, customer_for requires an actual sale date. Older documents keep their
-		// meaning, and also accept the day on which the sale was recorded.
-		d.SaleDayNeeded = p.rules >= version.SixthRules && d.CustomerFor > 0
+		// Since SharedUnlinkRules, customer_for requires an actual sale date. Older documents keep
+		// their meaning, and also accept the day on which the sale was recorded.
+		d.SaleDayNeeded = p.rules >= version.SharedUnlinkRules && d.CustomerFor > 0
 
 		// The per-country rules apply only to declared direct marketing. If they failed to parse,
 		// skip validating the permission, to avoid follow-on errors.

@@ -320,8 +320,8 @@ func parsed(t *testing.T, document string) *policy.Policy {
 	return p
 }
 
-// hashVerdicts parses many nearly valid documents under FirstRules, and hashes the results: whether
-// each document is accepted, and the settings of each permission.
+// hashVerdicts parses many nearly valid documents under UnversionedRules, and hashes the results:
+// whether each document is accepted, and the settings of each permission.
 func hashVerdicts(tb testing.TB) (taken, refused int, sum string) {
 	tb.Helper()
 	shop, err := os.ReadFile("testdata/first_rules.yaml")
@@ -351,7 +351,7 @@ func hashVerdicts(tb testing.TB) (taken, refused int, sum string) {
 }
 
 func hashVerdict(of hash.Hash, document string) (taken bool) {
-	pol, err := rules.ParsePolicyBy([]byte(document), version.FirstRules)
+	pol, err := rules.ParsePolicyBy([]byte(document), version.UnversionedRules)
 	if err != nil {
 		fmt.Fprintln(of, "refused")
 		return false
@@ -365,9 +365,9 @@ func hashVerdict(of hash.Hash, document string) (taken bool) {
 	return true
 }
 
-// TestFirstRulesAreUnchanged checks that parsing under FirstRules gives the same results as
-// release 0.1.0. Any difference would make replicas diverge.
-func TestFirstRulesAreUnchanged(t *testing.T) {
+// TestUnversionedRulesAreUnchanged checks that parsing under UnversionedRules gives the same
+// results as release 0.1.0. Any difference would make replicas diverge.
+func TestUnversionedRulesAreUnchanged(t *testing.T) {
 	taken, refused, sum := hashVerdicts(t)
 	const want = "71d21e11b40be63193489829c38c2885ccf8a7eb606feae04050c7281f26023f"
 	if sum != want || taken < 50 || refused < 50 {

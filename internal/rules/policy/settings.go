@@ -194,12 +194,12 @@ func (p *parser) settings(d *draft) keys {
 		"overriding_grounds":       into(&d.OverridingGround, p.FreeText),
 	}
 
-	p.addKeysSince(version.SecondRules, known, keys{
+	p.addKeysSince(version.RetractionRules, known, keys{
 		"customer_for": into(&d.CustomerFor, p.Duration),
 		"tcf":          into(&d.TCF, p.iabPurposes),
 		"gpc":          into(&d.HonoursGPC, p.honoursGPC),
 	})
-	p.addKeysSince(version.ThirdRules, known, keys{
+	p.addKeysSince(version.ReplayTimeRules, known, keys{
 		// There is no minimum age here, because recital 38 GDPR exempts counseling services for
 		// children.
 		"age_of_consent":     func(_, value node) bool { return p.ages(value, &d.Permission, 0) },
@@ -208,10 +208,10 @@ func (p *parser) settings(d *draft) keys {
 		"once":               into(&d.Once, p.Boolean),
 		"ends_with_contract": into(&d.EndsWithContract, p.Boolean),
 	})
-	p.addKeysSince(version.FifthRules, known, keys{
+	p.addKeysSince(version.StrictAttributeRules, known, keys{
 		"confirm_by_reference": into(&d.ConfirmByReference, p.Boolean),
 	})
-	p.addKeysSince(version.EighthRules, known,
+	p.addKeysSince(version.LinkedReplayRules, known,
 		keys{"forget_after": into(&d.ForgetAfter, p.Duration)})
 	return known.Noting(d.set)
 }
@@ -296,7 +296,8 @@ func (p *parser) notice(value node, to *Permission) bool {
 		"current":      integer(p, &to.NoticeCurrent, 1, maxNotice),
 		"min_material": integer(p, &to.NoticeMin, 0, maxNotice),
 	}.Noting(set)
-	p.addKeysSince(version.SixthRules, known, keys{"texts": into(&to.NoticeTexts, p.noticeTexts)})
+	p.addKeysSince(version.SharedUnlinkRules, known,
+		keys{"texts": into(&to.NoticeTexts, p.noticeTexts)})
 
 	// Discard inherited notice texts, because they describe the notice that is being overridden.
 	to.NoticeTexts = nil

@@ -70,7 +70,7 @@ func (p *parser) registration(n node) bool {
 
 	// An error in another vendor's entry doesn't invalidate the tenant's registration.
 	var vendorsKey node
-	p.addKeysSince(version.EighthRules, known, keys{"vendors": func(key, value node) bool {
+	p.addKeysSince(version.LinkedReplayRules, known, keys{"vendors": func(key, value node) bool {
 		vendorsKey = key
 		p.vendors(value)
 		return true

@@ -43,7 +43,8 @@ func TestTextsOfLetters(t *testing.T) {
 
 	// Replicas on older rules versions never receive this document. Older sidecars receive it
 	// without the controller and notice texts.
-	if by, err := rules.KnownRules().ForPolicy(document); by != version.SixthRules || err != nil {
-		t.Errorf("ForPolicy() = %d, %v, want SixthRules", by, err)
+	by, err := rules.KnownRules().ForPolicy(document)
+	if by != version.SharedUnlinkRules || err != nil {
+		t.Errorf("ForPolicy() = %d, %v, want SharedUnlinkRules", by, err)
 	}
 }

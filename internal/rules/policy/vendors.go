@@ -23,10 +23,11 @@ func parseAbridged(document []byte, rules version.Rules, t Table) (p *parser, ok
 		return nil, false
 	}
 
-	// Before NinthRules, the keys "since" and "flexible_since" must be rejected as unknown. Fall
-	// back to the full parser to do so.
+	// Before UntimedConsentRules, the keys "since" and "flexible_since" must be rejected as
+	// unknown. Fall back to the full parser to do so.
 	for _, entries := range omitted {
-		if rules < version.NinthRules && slices.ContainsFunc(entries, vendorlines.HasVersions) {
+		isTooOld := rules < version.UntimedConsentRules
+		if isTooOld && slices.ContainsFunc(entries, vendorlines.HasVersions) {
 			return nil, false
 		}
 	}
@@ -106,7 +107,7 @@ func (p *parser) vendorEntry(n node) (entry tcf.Registration) {
 		"flexible": into(&lists.Flexible, p.optionalPurposes),
 		"deleted":  into(&entry.Deleted, p.deletionDate),
 	}.Noting(set)
-	p.addKeysSince(version.NinthRules, known, keys{
+	p.addKeysSince(version.UntimedConsentRules, known, keys{
 		"since":          into(&entry.Since, p.listVersions),
 		"flexible_since": into(&entry.FlexibleSince, p.listVersions),
 	})

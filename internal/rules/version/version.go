@@ -28,43 +28,44 @@ import "errors"
 //     store).
 type Rules uint32
 
+// Each version is named after its main feature. Its number is stored, and never changes.
 const (
-	// FirstRules is the version of the first release, whose commands carry no version.
-	FirstRules Rules = 0
-	// SecondRules added the cluster clock in log entries, retractions, sale dates, per-permission
-	// guardian authorizations, and new policy keys.
-	SecondRules Rules = 1
-	// ThirdRules give a replayed event the time of its first occurrence. They added objections to
-	// profiling, and new policy keys.
-	ThirdRules Rules = 2
-	// FourthRules added imports that can be undone. They fold events as ThirdRules do.
-	FourthRules Rules = 3
-	// FifthRules preserve restrictive attributes across linked ids, country changes, replays and
-	// restores.
-	FifthRules Rules = 4
-	// SixthRules ignore the replay of an attribute that has since been corrected, and keep sharing
-	// blocking events after an unlink.
-	SixthRules Rules = 5
-	// SeventhRules store attributes and links verbatim, and unify replay detection.
-	SeventhRules Rules = 6
-	// EighthRules use histories to detect replays across linked ids, and fold the late events of a
-	// write as a batch. Restores skip unchanged ids, and accept any number of opt-outs. They added
-	// the policy key tcf.vendors.
-	EighthRules Rules = 7
-	// NinthRules accept consents without an explicit time while forget_after is set, and allow
-	// removing that key. They added the vendor keys "since" and "flexible_since". The fold and the
-	// record format are the same as in EighthRules.
-	NinthRules Rules = 8
-	// TenthRules correct a write's events while they apply it, and recognize a retry by a digest of
-	// its request. They added the event fields Unique, Lead and OfMinor. Events without these
-	// fields fold as before, so no record needs a refold.
-	TenthRules Rules = 9
+	// UnversionedRules is the version of the first release, whose commands carry no version.
+	UnversionedRules Rules = 0
+	// RetractionRules added the cluster clock in log entries, retractions, sale dates,
+	// per-permission guardian authorizations, and new policy keys.
+	RetractionRules Rules = 1
+	// ReplayTimeRules give a replayed event the time of its first occurrence. They added objections
+	// to profiling, and new policy keys.
+	ReplayTimeRules Rules = 2
+	// ImportUndoRules added imports that can be undone. They fold events as ReplayTimeRules do.
+	ImportUndoRules Rules = 3
+	// StrictAttributeRules preserve restrictive attributes across linked ids, country changes,
+	// replays and restores.
+	StrictAttributeRules Rules = 4
+	// SharedUnlinkRules ignore the replay of an attribute that has since been corrected, and keep
+	// sharing blocking events after an unlink.
+	SharedUnlinkRules Rules = 5
+	// VerbatimRules store attributes and links verbatim, and unify replay detection.
+	VerbatimRules Rules = 6
+	// LinkedReplayRules use histories to detect replays across linked ids, and fold the late events
+	// of a write as a batch. Restores skip unchanged ids, and accept any number of opt-outs. They
+	// added the policy key tcf.vendors.
+	LinkedReplayRules Rules = 7
+	// UntimedConsentRules accept consents without an explicit time while forget_after is set, and
+	// allow removing that key. They added the vendor keys "since" and "flexible_since". The fold
+	// and the record format are the same as in LinkedReplayRules.
+	UntimedConsentRules Rules = 8
+	// CorrectionRules correct a write's events while they apply it, and recognize a retry by a
+	// digest of its request. They added the event fields Unique, Lead and OfMinor. Events without
+	// these fields fold as before, so no record needs a refold.
+	CorrectionRules Rules = 9
 
 	// OldestRules is the version of the previous release. All replicas must support it, and this
 	// build never leads a cluster under an earlier one.
-	OldestRules = TenthRules
+	OldestRules = CorrectionRules
 	// NewestRules is the newest version that this build supports.
-	NewestRules = TenthRules
+	NewestRules = CorrectionRules
 )
 
 // The range of versions by which this build folds events into records.
@@ -72,10 +73,10 @@ const (
 	// OldestFold is the version that introduced the last release's fold. Commands from this version
 	// on have exactly the result that they had in their release. Earlier versions are called
 	// outdated, and their data is migrated.
-	OldestFold = EighthRules
+	OldestFold = LinkedReplayRules
 	// NewestFold is the last version that changed the fold. Later versions change only how commands
 	// are applied, so upgrading to them doesn't refold any record.
-	NewestFold = EighthRules
+	NewestFold = LinkedReplayRules
 )
 
 // ErrUnknownFormat is returned for a record or an event in a format that this version can't read.

@@ -50,7 +50,7 @@ func TestMemberNotes(t *testing.T) {
 	numbers := map[string]string{"n1": "v0.2.0", "n-2": `devel "x" (a b)`, "stopped": ""}
 	for id, number := range numbers {
 		notes.Record(raftconf.Peer{ID: id, Address: id + ":7435"}, &peerv1.ReportResponse{
-			Rules: uint32(version.SecondRules), Version: number,
+			Rules: uint32(version.RetractionRules), Version: number,
 		})
 	}
 	notes.update("n1", func(note *peerv1.StoppedMember) {

@@ -110,7 +110,8 @@ func TestClusterStatus(t *testing.T) {
 			{Name: "shop-web", RequestsPerSecond: 1520.4}, {Name: "dpo", RequestsPerSecond: 0.1},
 		},
 		CheckP99: durationpb.New(250 * time.Microsecond), RestorePercent: proto.Uint32(41),
-		Rules: uint32(version.FifthRules), Warnings: []string{"n1: scheduled backup failed"},
+		Rules:    uint32(version.StrictAttributeRules),
+		Warnings: []string{"n1: scheduled backup failed"},
 		Members: []*consentv1.Member{
 			{
 				Id: "n1", Address: "10.0.0.1:7435", Role: consentv1.MemberRole_MEMBER_ROLE_LEADER,
