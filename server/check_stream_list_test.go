@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -246,5 +247,65 @@ func TestChecksPassPacedLists(t *testing.T) {
 	}
 	if got := stream.call(t, askList(0, anna)); got.GetList() == nil {
 		t.Errorf("StreamCheck(list after the flood) = %v, want an answer", got)
+	}
+}
+
+// TestLongListsWaitForRoom parks a list that fills the stream. The stream must not park the next
+// one too, so that one reaches its timeout before the check behind it is read.
+func TestLongListsWaitForRoom(t *testing.T) {
+	r := newIntakeRig(t, socketKinds[0])
+	stream := openListStream(background(t), t, r.rig)
+	release := sync.OnceFunc(r.scheduler.hold())
+	defer release()
+	ids := slices.Repeat([]string{strings.Repeat("u", 20)}, 100_000)
+
+	stream.send(t, askList(1, ids...))
+	hurried := askList(2, ids...)
+	hurried.List.TimeoutMs = 1
+	stream.send(t, hurried)
+	check := &consentv1.CheckRequest{Subject: anna, Permissions: []string{"crm_storage"}}
+	stream.send(t, ask(3, check))
+
+	wantListError(t, stream.next(t), codes.DeadlineExceeded, "DEADLINE_EXCEEDED")
+	if got := stream.next(t); got.GetCheck() == nil {
+		t.Fatalf("second response = %v, want the check's answer", got)
+	}
+
+	// A list without a timeout is answered, however long it waits.
+	stream.send(t, askList(4, ids...))
+	release()
+	for _, id := range []uint64{1, 4} {
+		got := stream.next(t)
+		if got.GetCorrelationId() != id || int(got.GetList().GetSubjects()) != len(ids) {
+			t.Errorf("response = %v, want the answers to list %d", got, id)
+		}
+	}
+}
+
+// TestListsOfClientsNeverDelayChecks parks as many lists as a client sends, of its largest size.
+func TestListsOfClientsNeverDelayChecks(t *testing.T) {
+	const lists = 32
+	for name, ids := range map[string][]string{
+		"128 KiB from Go":  slices.Repeat([]string{strings.Repeat("u", 64)}, 2_000),
+		"32 KiB from Java": slices.Repeat([]string{"u"}, 32<<10/len(`"u",`)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newIntakeRig(t, socketKinds[0])
+			stream := openListStream(background(t), t, r.rig)
+			release := sync.OnceFunc(r.scheduler.hold())
+			defer release()
+
+			for id := range uint64(lists) {
+				stream.send(t, askList(id, ids...))
+			}
+			stream.wantCheckPasses(t, "")
+
+			release()
+			for range lists {
+				if got := stream.next(t); got.GetList() == nil {
+					t.Fatalf("StreamCheck(list) = %v, want an answer", got)
+				}
+			}
+		})
 	}
 }
