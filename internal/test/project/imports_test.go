@@ -111,10 +111,19 @@ func isWithin(imported, tree string) bool {
 	return imported == tree || strings.HasPrefix(imported, tree+"/")
 }
 
-// goFiles parses all Go files in the module, ignoring build constraints. The keys are paths
-// relative to the repository root.
+// goFiles returns all Go files in the module, ignoring build constraints. The keys are paths
+// relative to the repository root. All tests share the result, and must not change it.
 func goFiles(t *testing.T) map[string]*ast.File {
 	t.Helper()
+	files, err := parseModule()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
+}
+
+var parseModule = sync.OnceValues(func() (map[string]*ast.File, error) {
+	trackRoot()
 	files := map[string]*ast.File{}
 	set := token.NewFileSet()
 	err := filepath.WalkDir(".", func(name string, entry fs.DirEntry, err error) error {
@@ -130,18 +139,16 @@ func goFiles(t *testing.T) map[string]*ast.File {
 		if filepath.Ext(name) != ".go" {
 			return nil
 		}
-		file, err := parser.ParseFile(set, name, nil, parser.ParseComments)
+		file, err := parser.ParseFile(set, name, nil,
+			parser.ParseComments|parser.SkipObjectResolution)
 		if err != nil {
 			return err
 		}
 		files[filepath.ToSlash(name)] = file
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return files
-}
+	return files, err
+})
 
 // isForeign reports whether dir is outside the module, because the go command ignores it or it
 // contains another module.
