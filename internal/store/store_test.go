@@ -17,6 +17,7 @@ import (
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/test/logtest"
 	"github.com/consentd/consentd/internal/test/testexec"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 var errBroken = errors.New("injected: the disk is broken")
@@ -142,6 +143,7 @@ func TestSyncReportsFailure(t *testing.T) {
 // TestFailedManifestEndsTheProcess breaks the disk of a store in another process. The process must
 // log the error and exit with status 1, because the state on disk is unknown.
 func TestFailedManifestEndsTheProcess(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	const child = "CONSENTD_TEST_FAILED_MANIFEST"
 	if os.Getenv(child) != "" {
