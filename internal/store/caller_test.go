@@ -10,6 +10,7 @@ import (
 	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/version"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
@@ -118,6 +119,7 @@ func TestRetryAndReplayByAnotherCaller(t *testing.T) {
 // TestCallersChangeNothing writes the same events with and without callers. Only the callers in the
 // histories may differ.
 func TestCallersChangeNothing(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	testrapid.Check(t, func(rt *rapid.T) {
 		events := drawHistory(rt)

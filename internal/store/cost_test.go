@@ -227,6 +227,7 @@ func TestDenialsOfOneCall(t *testing.T) {
 // TestDryRunEndsAnywhere aborts dry runs at various points by exhausting their cost budget. An
 // aborted dry run must not panic or change the state.
 func TestDryRunEndsAnywhere(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	testrapid.Check(t, func(rt *rapid.T) {
 		s, err := Open(Options{Logger: discardLogger, minSummarized: 1})

@@ -274,6 +274,7 @@ func TestBackfillOfRotatedTokens(t *testing.T) {
 // TestLateConsentsInLongHistory adds consents before the newest event of a long history, as an
 // import does after it has written a table's opt-outs. One refold each would exceed the budget.
 func TestLateConsentsInLongHistory(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	l := newLongID(t, Options{Changes: fewChanges}, "consents", MaxUntestedEvents, 0)
 

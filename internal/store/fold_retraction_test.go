@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // TestRetractionsShareOneFold retracts 300 events in one write. The budget of a dry run
 // covers only about sixty folds of their history.
 func TestRetractionsShareOneFold(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for _, kind := range slices.Sorted(maps.Keys(historyKinds)) {
 		for _, isErased := range []bool{false, true} {

@@ -15,6 +15,7 @@ import (
 // TestBlockingEventsOutliveLink checks that blocking events from before an unlink still apply to
 // the formerly linked ids, unless they are revoked under the original id or the link is retracted.
 func TestBlockingEventsOutliveLink(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	customer, number, email, owner := nthKey(1), nthKey(2), nthKey(3), nthKey(4)
 	objected, lifted := eventAt(event.Objected, 0), eventAt(event.ObjectionLifted, 0)

@@ -72,6 +72,7 @@ func (f *feeder) undoSubjects(number uint64, keys ...Key) {
 // (see TestUndoneFormStaysWithdrawn). The fold reads these forms from the ledger. They can't be
 // derived from the undone rows, because a row that replays an earlier write stores no form.
 func TestUndoLikeNeverImported(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	checkUndo(t, drawImported, func(rt *rapid.T, f, model *feeder, key Key) {
 		want := f.foldAgain(key, model.foldedEvents(key))

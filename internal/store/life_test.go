@@ -129,6 +129,7 @@ func TestLongHistoriesAreNotRefolded(t *testing.T) {
 // without summaries or cached histories must reach the same state, and each served record must
 // match a full merge.
 func TestLongHistoriesMatchAcrossReplicas(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	testrapid.Check(t, func(rt *rapid.T) {
 		f := newFeederFor(t, rt)

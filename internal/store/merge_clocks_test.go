@@ -5,6 +5,7 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 // retractDated retracts an event that has its own time.
@@ -17,6 +18,7 @@ func (f *retentionFeeder) retractDated(key Key, of event.Event) {
 
 // One side has a consent, and the other a withdrawal that is dated a second before it.
 func TestMergeCorrectsSlowClock(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	for _, test := range []struct {
 		name        string

@@ -4,9 +4,11 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/test/testlong"
 )
 
 func TestMergeCountsMissingConsents(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	key := nthKey(1)
 	given := granted(firstStamp, "ads", "calls/phone")

@@ -40,6 +40,7 @@ type pastHistory struct {
 // point-in-time query must return the same decisions, or ErrPastUnknown if events have since been
 // deleted.
 func TestPastAnswers(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	unknown, known := 0, 0
 	testrapid.Check(t, func(rt *rapid.T) {

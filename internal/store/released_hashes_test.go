@@ -39,6 +39,7 @@ func eachRecording(t *testing.T, name string, test func(*testing.T, version.Rule
 // TestSameStateAsRelease applies random logs. Each log must produce the same state as in the
 // release with the same rules version, or replicas would diverge after an upgrade.
 func TestSameStateAsRelease(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	starts := map[string][]byte{"empty": nil, "upgraded": store.LoadUpgradedSnapshot(t)}
 

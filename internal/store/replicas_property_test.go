@@ -62,6 +62,7 @@ func TestReplicasAgreeDuringUpgrade(t *testing.T) {
 // TestSummaryIsEnoughForReplays compares folding from a summary with folding from the full history.
 // It bypasses the store, so it can cover many more histories.
 func TestSummaryIsEnoughForReplays(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	f := newFeeder(t, openStore(t, Options{Changes: fewChanges}))
 	f.mustPutPolicy([]byte(restoredPolicies[0]), "")

@@ -11,6 +11,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/version"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testrapid"
 	"pgregory.net/rapid"
 )
@@ -79,6 +80,7 @@ func (f *feeder) writeRandomly(rt *rapid.T, rules version.Rules, most int, impor
 // TestUnchangedHistoriesNeedNoMerge restores random backups twice: with the shortcut for unchanged
 // histories, and by merging every history. Both ways must lead to the same bytes.
 func TestUnchangedHistoriesNeedNoMerge(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	testrapid.Check(t, func(rt *rapid.T) {
 		f := newFeederFor(t, rt)
