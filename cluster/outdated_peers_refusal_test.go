@@ -14,6 +14,7 @@ import (
 	"github.com/consentd/consentd/cluster/internal/membership/bootstrap"
 	"github.com/consentd/consentd/internal/rules/version"
 	"github.com/consentd/consentd/internal/test/released"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	peerv1 "github.com/consentd/consentd/proto/peer/v1"
 )
@@ -74,6 +75,7 @@ func wantRefusal(t *testing.T, o Options, text string) {
 // TestRollingUpgradeOfOutdatedRelease opens the data directory of each outdated release while the
 // other members still run.
 func TestRollingUpgradeOfOutdatedRelease(t *testing.T) {
+	testlong.Skip(t)
 	t.Parallel()
 	recorded := func(t *testing.T, release string, report *peerv1.ReportResponse) Options {
 		t.Helper()
