@@ -178,7 +178,7 @@ func lookFor(t *testing.T, name, command string) {
 	}
 	_, err := exec.LookPath(command)
 	if err == nil && (name == "gevent" || name == "uvloop") {
-		err = exec.CommandContext(t.Context(), command, "-c", "import "+name).Run()
+		err = testexec.CommandContext(t.Context(), command, "-c", "import "+name).Run()
 	}
 	if err != nil && os.Getenv("CI") != "true" {
 		t.Skip(err)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/consentd/consentd/internal/test/testcrash"
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/google/go-cmp/cmp"
 )
@@ -31,7 +32,7 @@ func randomStrings(t *testing.T, program string, count int) (lines []byte, seed 
 		missing("run npm ci in tcf/%s", library)
 	}
 	seed = int64(testcrash.Seed(t) % 1_000_000)
-	command := exec.CommandContext(t.Context(), node, program, strconv.Itoa(count),
+	command := testexec.CommandContext(t.Context(), node, program, strconv.Itoa(count),
 		strconv.FormatInt(seed, 10))
 	command.Dir, command.Stderr = library, os.Stderr
 	out, err := command.Output()

@@ -5,11 +5,11 @@ import (
 	"encoding/csv"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/consentd/consentd/internal/test/testexec"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -104,7 +104,7 @@ func TestBenchstatReadsGobench(t *testing.T) {
 	if err := os.WriteFile(file, text.Bytes(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	got, err := exec.Command(benchstat, "old="+file, "new="+file).CombinedOutput()
+	got, err := testexec.Command(benchstat, "old="+file, "new="+file).CombinedOutput()
 	if err != nil {
 		t.Fatalf("benchstat failed: %v\n%s", err, got)
 	}

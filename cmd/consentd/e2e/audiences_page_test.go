@@ -3,7 +3,6 @@ package e2e
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -101,7 +100,7 @@ func TestAudiencesPage(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "duckdb")
 	python := lookRuntime(t, "/usr/bin/python3")
-	if err := exec.CommandContext(t.Context(), python, "-c", "import pandas").Run(); err != nil {
+	if err := testexec.CommandContext(t.Context(), python, "-c", "import pandas").Run(); err != nil {
 		missing(t, "%s has no pandas: .ci/run installs it", python)
 	}
 	job := newSegmentJob(t)

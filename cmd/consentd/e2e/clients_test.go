@@ -209,7 +209,7 @@ func TestProtosGenerateCode(t *testing.T) {
 	for _, language := range []string{"csharp", "php", "python", "ruby"} {
 		args := append([]string{"-I../../../proto", "--" + language + "_out=" + t.TempDir()},
 			files...)
-		out, err := exec.CommandContext(t.Context(), protoc, args...).CombinedOutput()
+		out, err := testexec.CommandContext(t.Context(), protoc, args...).CombinedOutput()
 		if err != nil || len(out) > 0 {
 			t.Errorf("protoc --%s_out = %v, want success with no output; got:\n%s",
 				language, err, out)
@@ -284,7 +284,7 @@ try {
 func checkPythonTypes(t *testing.T, paths ...string) {
 	t.Helper()
 	mypy := lookRuntime(t, "mypy")
-	cmd := exec.CommandContext(t.Context(), mypy, "--strict", "--cache-dir", os.DevNull)
+	cmd := testexec.CommandContext(t.Context(), mypy, "--strict", "--cache-dir", os.DevNull)
 	cmd.Args = append(cmd.Args, paths...)
 	cmd.Env = append(os.Environ(), "MYPYPATH=../../../clients/python")
 	out, err := cmd.CombinedOutput()

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -35,7 +34,7 @@ func TestJavaReadme(t *testing.T) {
 	local := strings.NewReplacer("127.0.0.1:7436", api, "ofMillis(50)", "ofSeconds(30)")
 	folder := t.TempDir()
 	source := writeProgram(t, folder, "First.java", local.Replace(program+end))
-	if out, err := exec.CommandContext(t.Context(), javac, "-J-XX:TieredStopAtLevel=1", "-d", folder,
+	if out, err := testexec.Command(javac, "-J-XX:TieredStopAtLevel=1", "-d", folder,
 		"-sourcepath", "../../../clients/java/src/main/java", source).CombinedOutput(); err != nil {
 		t.Fatalf("javac failed: %v\n%s", err, out)
 	}

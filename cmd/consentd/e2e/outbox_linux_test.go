@@ -3,7 +3,6 @@ package e2e
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -22,7 +21,7 @@ func TestOutboxOnPostgreSQL(t *testing.T) {
 	t.Parallel()
 	const example = "examples/packages/python/outbox_postgresql"
 	python := lookRuntime(t, "/usr/bin/python3")
-	if exec.CommandContext(t.Context(), python, "-c", "import psycopg").Run() != nil {
+	if testexec.CommandContext(t.Context(), python, "-c", "import psycopg").Run() != nil {
 		missing(t, "psycopg isn't installed: .ci/run installs it")
 	}
 	database := startEmptyDatabase(t, clitest.ShortDir(t), "--encoding=SQL_ASCII", "--no-locale")

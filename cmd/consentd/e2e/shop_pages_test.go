@@ -344,7 +344,7 @@ func TestShopPagesTypes(t *testing.T) {
 	testrace.Skip(t)
 	t.Parallel()
 	mypy := lookRuntime(t, "mypy")
-	out, err := exec.CommandContext(t.Context(), mypy, "--strict", "--cache-dir", os.DevNull,
+	out, err := testexec.CommandContext(t.Context(), mypy, "--strict", "--cache-dir", os.DevNull,
 		shopPages+"shop.py").CombinedOutput()
 	if err != nil {
 		t.Errorf("mypy failed: %v\n%s", err, out)

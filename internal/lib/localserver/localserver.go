@@ -61,6 +61,8 @@ func (p *Process) Start() error {
 	defer log.Close() //nolint:errcheck // the process has its own descriptor
 	_ = os.Remove(p.readyFile)
 
+	// make test reruns the tests that read PATH, because Go's cache misses a child's inputs.
+	_ = os.Getenv("PATH")
 	cmd := exec.Command(p.Program, p.Args...) //nolint:noctx // Stop ends it
 	output := cmp.Or(p.Output, log)
 	cmd.Stdout, cmd.Stderr = output, output

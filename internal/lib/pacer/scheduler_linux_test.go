@@ -3,12 +3,13 @@ package pacer
 import (
 	"bytes"
 	"os"
-	"os/exec"
 	"runtime"
 	"testing"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/consentd/consentd/internal/test/testexec"
 )
 
 // TestYieldToNetwork checks that with GOMAXPROCS=1, a busy goroutine's yields let another goroutine
@@ -68,7 +69,7 @@ func TestYieldThread(t *testing.T) {
 		return
 	}
 
-	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestYieldThread$", "-test.v")
+	child := testexec.Command(os.Args[0], "-test.run=^TestYieldThread$", "-test.v")
 	child.Env = append(os.Environ(), childVariable+"=1", "GOTRACEBACK=single")
 	output, err := child.CombinedOutput()
 

@@ -5,10 +5,14 @@
 // closes when the test binary ends, and then kills the group. Unlike Pdeathsig, this reaches the
 // children of a script, works on macOS, and doesn't depend on the lifetime of a thread. A process
 // that leaves the group isn't killed, and systems without /bin/sh have no watchdog.
+//
+// Go's test cache doesn't see the files that a child process reads. The commands therefore make the
+// test's result depend on PATH, which make test changes in each run.
 package testexec
 
 import (
 	"context"
+	"os"
 	"os/exec"
 	"sync"
 )
@@ -22,6 +26,7 @@ func Command(name string, args ...string) *exec.Cmd {
 
 // CommandContext is like [Command], but also kills the process when ctx is done.
 func CommandContext(ctx context.Context, name string, args ...string) *exec.Cmd {
+	_ = os.Getenv("PATH") // package exec reads it only for a name without a slash
 	cmd := exec.CommandContext(ctx, name, args...)
 	sharedGroup().Add(cmd)
 	return cmd

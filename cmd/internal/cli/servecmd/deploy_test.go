@@ -194,7 +194,7 @@ func TestSidecarUnitStartsOrFails(t *testing.T) {
 		cmd.Env = append(os.Environ(), fmt.Sprintf("MAINPID=%d", pid))
 		return errors.Join(cmd.Run(), ctx.Err())
 	}
-	ended := exec.Command("/bin/sh", "-c", "exit 2")
+	ended := testexec.Command("/bin/sh", "-c", "exit 2")
 	if err := ended.Run(); err == nil {
 		t.Fatal("sh -c \"exit 2\" succeeded, want an error")
 	}
