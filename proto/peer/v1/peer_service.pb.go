@@ -593,10 +593,8 @@ type ReportResponse struct {
 	Restore *RestoreState `protobuf:"bytes,51,opt,name=restore,proto3" json:"restore,omitempty"`
 	// Its API rejects unknown callers. Unset if the replica's version doesn't report it.
 	RequiresAuthentication *bool `protobuf:"varint,52,opt,name=requires_authentication,json=requiresAuthentication,proto3,oneof" json:"requires_authentication,omitempty"`
-	// The retractions of an id in one write share a fold of its history. False before 0.13.0.
-	SharesRetractionFolds bool `protobuf:"varint,53,opt,name=shares_retraction_folds,json=sharesRetractionFolds,proto3" json:"shares_retraction_folds,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *ReportResponse) Reset() {
@@ -877,13 +875,6 @@ func (x *ReportResponse) GetRestore() *RestoreState {
 func (x *ReportResponse) GetRequiresAuthentication() bool {
 	if x != nil && x.RequiresAuthentication != nil {
 		return *x.RequiresAuthentication
-	}
-	return false
-}
-
-func (x *ReportResponse) GetSharesRetractionFolds() bool {
-	if x != nil {
-		return x.SharesRetractionFolds
 	}
 	return false
 }
@@ -1688,7 +1679,7 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bbegan_us\x18\x02 \x01(\x03R\abeganUs\x12\x17\n" +
 	"\atook_us\x18\x03 \x01(\x03R\x06tookUs\"\x0f\n" +
-	"\rReportRequest\"\xf7\r\n" +
+	"\rReportRequest\"\xde\r\n" +
 	"\x0eReportResponse\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x1d\n" +
 	"\n" +
@@ -1730,8 +1721,7 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"firstStart\x12(\n" +
 	"\x10disk_floor_bytes\x182 \x01(\x03R\x0ediskFloorBytes\x12/\n" +
 	"\arestore\x183 \x01(\v2\x15.peer.v1.RestoreStateR\arestore\x12<\n" +
-	"\x17requires_authentication\x184 \x01(\bH\x00R\x16requiresAuthentication\x88\x01\x01\x126\n" +
-	"\x17shares_retraction_folds\x185 \x01(\bR\x15sharesRetractionFolds\x1a@\n" +
+	"\x17requires_authentication\x184 \x01(\bH\x00R\x16requiresAuthentication\x88\x01\x01\x1a@\n" +
 	"\x12OthersAppliedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a@\n" +
@@ -1741,7 +1731,7 @@ const file_peer_v1_peer_service_proto_rawDesc = "" +
 	"\x14UnhealthySinceSEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01B\x1a\n" +
-	"\x18_requires_authentication\"I\n" +
+	"\x18_requires_authenticationJ\x04\b5\x106R\x17shares_retraction_folds\"I\n" +
 	"\fRestoreState\x12\x18\n" +
 	"\apercent\x18\x01 \x01(\rR\apercent\x12\x1f\n" +
 	"\vbuilt_epoch\x18\x02 \x01(\x06R\n" +
