@@ -22,6 +22,7 @@ type Proxy struct {
 	// Address is the proxy's loopback listen address.
 	Address string
 
+	ctx         context.Context // ends on test cleanup
 	target      atomic.Pointer[string]
 	roundTrip   atomic.Int64
 	connections atomic.Int64
@@ -40,19 +41,38 @@ func NewProxy(tb testing.TB, target string, roundTrip time.Duration) *Proxy {
 		tb.Fatal(err)
 	}
 
-	p := &Proxy{Address: listener.Addr().String(), thawed: make(chan struct{})}
-	close(p.thawed)
+	p := NewLink(tb)
+	p.Address = listener.Addr().String()
 	p.SetTarget(target)
 	p.SetRoundTrip(roundTrip)
 
+	p.goroutines.Go(func() { p.accept(listener) })
+	tb.Cleanup(func() { listener.Close() })
+	return p
+}
+
+// NewLink returns a proxy without a listener, for use with Wrap in a synctest bubble. It is closed
+// on test cleanup.
+func NewLink(tb testing.TB) *Proxy {
 	ctx, cancel := context.WithCancel(context.Background())
-	p.goroutines.Go(func() { p.accept(ctx, listener) })
+	p := &Proxy{ctx: ctx, thawed: make(chan struct{})}
+	close(p.thawed)
 	tb.Cleanup(func() {
 		cancel()
-		listener.Close()
 		p.goroutines.Wait()
 	})
 	return p
+}
+
+// Wrap returns an in-memory connection that leads through the proxy to server.
+func (p *Proxy) Wrap(server net.Conn) net.Conn {
+	near, far := net.Pipe()
+	p.connections.Add(1)
+	p.goroutines.Go(func() {
+		defer far.Close()
+		p.forward(far, server)
+	})
+	return near
 }
 
 // SetTarget sends new connections to another address, as a load balancer does. Open connections
@@ -75,27 +95,27 @@ func (p *Proxy) Freeze() (thaw func()) {
 	return sync.OnceFunc(func() { close(thawed) })
 }
 
-func (p *Proxy) accept(ctx context.Context, listener net.Listener) {
+func (p *Proxy) accept(listener net.Listener) {
 	for {
 		client, err := listener.Accept()
 		if err != nil {
 			return
 		}
 		p.connections.Add(1)
-		p.goroutines.Go(func() { p.serve(ctx, client) })
+		p.goroutines.Go(func() {
+			defer client.Close()
+			if server, err := Dial(p.ctx, *p.target.Load()); err == nil {
+				p.forward(client, server)
+			}
+		})
 	}
 }
 
-// serve forwards both directions of a connection until one of them ends.
-func (p *Proxy) serve(ctx context.Context, client net.Conn) {
-	defer client.Close()
-	server, err := Dial(ctx, *p.target.Load())
-	if err != nil {
-		return
-	}
+// forward copies both directions of a connection until one of them ends, and closes server.
+func (p *Proxy) forward(client, server net.Conn) {
 	defer server.Close()
 
-	ctx, end := context.WithCancel(ctx)
+	ctx, end := context.WithCancel(p.ctx)
 	defer end()
 	for _, ends := range [][2]net.Conn{{client, server}, {server, client}} {
 		chunks := make(chan chunk, maxChunks)
