@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/consentd/consentd/consent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -294,6 +296,74 @@ func TestImportStops(t *testing.T) {
 		if !errors.Is(err, ErrClosed) || !errors.Is(err, consent.ErrOutcomeUnknown) {
 			t.Errorf("Import() interrupted by Close = %v, want ErrClosed and ErrOutcomeUnknown",
 				err)
+		}
+	})
+}
+
+// TestImportWithLockedThread has callers like those of a database driver that uses cgo.
+func TestImportWithLockedThread(t *testing.T) {
+	const count = 7 * importRows
+	locking := func(yield func(*consentv1.ImportRow, error) bool) {
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		withdrawals(count, nil)(yield)
+	}
+
+	for name, rows := range map[string]iter.Seq2[*consentv1.ImportRow, error]{
+		"caller": withdrawals(count, nil), "iterator": locking,
+	} {
+		t.Run(name, func(t *testing.T) {
+			importFrom(t, &importingServer{}, func(t *testing.T, c *Client) {
+				t.Helper()
+				if name == "caller" {
+					runtime.LockOSThread()
+					defer runtime.UnlockOSThread()
+				}
+				numbers, err := importAll(t.Context(), c, rows, ImportOptions{})
+				if err != nil || len(numbers) != count {
+					t.Errorf("Import() = %d results, %v, want %d", len(numbers), err, count)
+				}
+			})
+		})
+	}
+}
+
+func TestImportPassesPanicToCaller(t *testing.T) {
+	importFrom(t, &importingServer{}, func(t *testing.T, c *Client) {
+		t.Helper()
+		defer func() {
+			if got := recover(); got != "broken row" {
+				t.Errorf("recover() = %v, want the iterator's panic", got)
+			}
+		}()
+		_, _ = importAll(t.Context(), c, func(yield func(*consentv1.ImportRow, error) bool) {
+			withdrawals(2*importRows, nil)(yield)
+			panic("broken row")
+		}, ImportOptions{})
+	})
+}
+
+// TestImportOutlastsBlockedIterator blocks for longer than the write timeout, while the stream
+// breaks.
+func TestImportOutlastsBlockedIterator(t *testing.T) {
+	server := &importingServer{fail: func(message int) error {
+		if message == 1 {
+			return status.Error(codes.Unavailable, "the connection broke")
+		}
+		return nil
+	}}
+	importFrom(t, server, func(t *testing.T, c *Client) {
+		t.Helper()
+		rows := func(yield func(*consentv1.ImportRow, error) bool) {
+			for i := 0; i < 3*importRows && yield(&consentv1.ImportRow{}, nil); i++ {
+				if i == 2*importRows {
+					time.Sleep(c.o.writeTimeout + time.Second)
+				}
+			}
+		}
+		numbers, err := importAll(t.Context(), c, rows, ImportOptions{})
+		if err != nil || !slices.Equal(numbers, numbersTo(3*importRows)) {
+			t.Errorf("Import() = %d results, %v, want %d", len(numbers), err, 3*importRows)
 		}
 	})
 }
