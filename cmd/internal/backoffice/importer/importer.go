@@ -10,7 +10,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/consentd/consentd/client"
 	"github.com/consentd/consentd/cmd/internal/backoffice/people"
@@ -156,7 +155,6 @@ type run struct {
 	o     Options
 	visit func(*Summary, *Row)
 
-	mutex     sync.Mutex // guards the fields below; another goroutine reads the rows
 	summary   *Summary
 	uncounted []lists.Row // rows waiting to be counted, in list order
 	epoch     uint64      // from the last response
@@ -220,7 +218,7 @@ func Import(
 func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
 	var numbers lists.RowNumbers
 	for {
-		row, err := r.list.Next() // without the lock, because standard input may block
+		row, err := r.list.Next()
 		if errors.Is(err, io.EOF) {
 			return
 		}
@@ -241,13 +239,11 @@ func (r *run) rows(yield func(*consentv1.ImportRow, error) bool) {
 		}
 		limitEvents(&row)
 
-		r.mutex.Lock()
 		r.uncounted = append(r.uncounted, row)
 		r.countUnsendable()
 		if row.Number%progressRows == 0 {
 			r.summary.Done, r.summary.Total = r.list.Progress()
 		}
-		r.mutex.Unlock()
 
 		if isSendable(row) && !yield(&consentv1.ImportRow{Row: number, Events: row.Events}, nil) {
 			return
@@ -302,8 +298,6 @@ func isSendable(row lists.Row) bool { return row.Err == nil && len(row.Events) >
 
 // countReply adds a batch of results to the summary.
 func (r *run) countReply(reply *consentv1.ImportEventsResponse) {
-	r.mutex.Lock()
-	defer r.mutex.Unlock()
 	s := r.summary
 	s.Revision = reply.GetRevision()
 	if at, err := consent.ParseRevision(reply.GetRevision()); err == nil && !r.o.ValidateOnly {
