@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -380,31 +381,23 @@ func TestTwoClusters(t *testing.T) {
 		{"record", "withdraw", "anna", "newsletter/email"},
 		{"cluster", "restore", backup, "--replace", "--drop-denials"},
 	} {
-		// A command waits only 200 ms for the second server, which a busy machine can exceed.
-		const attempts, minRefusals = 5, 3
-		refusals := 0
-		for range attempts {
-			clitest.GrantSubject(t, first, "anna")
-			before := histories()
-			got := clitest.Ask(t, first+","+second, args...)
-			if !strings.Contains(got.Stderr, "request not sent") {
-				continue
-			}
+		clitest.GrantSubject(t, first, "anna")
+		before := histories()
 
-			refusals++
-			if got.Code != cli.ExitFailed || got.Stdout != "" ||
-				!strings.Contains(got.Stderr, filepath.Dir(first[7:])) ||
-				!strings.Contains(got.Stderr, filepath.Dir(second[7:])) {
-				t.Errorf("consentd %s = %+v, want an error that lists both addresses", args, got)
-			}
-			if after := histories(); after != before || before[0] == before[1] {
-				t.Errorf("histories after %s = %q, want %q (unchanged and distinct)",
-					args, after, before)
-			}
+		// A command waits only 200 ms for the second server. The bubble's clock stands still while
+		// a goroutine reads a socket, so a busy machine can't exceed that wait.
+		var got clitest.Result
+		synctest.Test(t, func(t *testing.T) { got = clitest.Ask(t, first+","+second, args...) })
+
+		if got.Code != cli.ExitFailed || got.Stdout != "" ||
+			!strings.Contains(got.Stderr, "request not sent") ||
+			!strings.Contains(got.Stderr, filepath.Dir(first[7:])) ||
+			!strings.Contains(got.Stderr, filepath.Dir(second[7:])) {
+			t.Errorf("consentd %s = %+v, want a refusal that lists both addresses", args, got)
 		}
-		if refusals < minRefusals {
-			t.Errorf("consentd %s was refused in %d of %d attempts, want at least %d",
-				args, refusals, attempts, minRefusals)
+		if after := histories(); after != before || before[0] == before[1] {
+			t.Errorf("histories after %s = %q, want %q (unchanged and distinct)",
+				args, after, before)
 		}
 	}
 }
