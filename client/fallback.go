@@ -184,7 +184,8 @@ func (c *Client) finishAttempt(
 // noteDuration decides from the result of a read whether later ones get their whole timeout.
 func (c *Client) noteDuration(s *timeShare, err error) {
 	wasAnswered := s.isPatient && err == nil
-	wasHalfTooShort := s.isSplit && s.attempts > 1 && isTimeout(err)
+	wasUnanswered := isTimeout(err) || errors.Is(err, errSilentConn)
+	wasHalfTooShort := s.isSplit && s.attempts > 1 && wasUnanswered
 
 	switch {
 	case wasAnswered && time.Since(s.began) <= s.timeout/2:

@@ -85,11 +85,13 @@ func (m *monitor) tick() {
 	m.advance()
 	r.refresh()
 
-	switch state := r.health.State(); {
-	case state == serverstate.Suspect && before < serverstate.Suspect:
+	state := r.health.State()
+	isOverdue := state == serverstate.Suspect || isSilent(state)
+	if isOverdue && before.IsResponsive() {
 		// Calls may have to fail over, so find out which other servers respond.
 		r.group.policy.probeAll()
-	case state == serverstate.Silent:
+	}
+	if isSilent(state) {
 		// Abort on every tick, to catch calls that were routed here during the previous abort.
 		r.abortCalls(r.group.policy.servers.Load())
 	}
@@ -123,7 +125,9 @@ func (m *monitor) advance() {
 	switch {
 	case m.isProbeSent:
 		m.probed += serverstate.Tick
-		health.Unresponsive(m.probed, hasBulk)
+		if !m.replica.isPatientWith(m.probed) {
+			health.Unresponsive(m.probed, hasBulk)
+		}
 	case m.quiet >= health.ProbeDelay():
 		m.startProbe()
 	}

@@ -68,11 +68,14 @@ const (
 	// keep the server busy, and aborting them would lose their progress.
 	bulkFactor = 5
 
-	// If a server responds after being marked Silent, it was only overloaded or paused. Each such
-	// false alarm doubles the silence timeout, up to maxDoublings times. The timeout is reset after
-	// falseAlarmMemory in which half of it would have been enough.
+	// If a server responds after the silence timeout, it was only overloaded or paused. Each such
+	// false alarm doubles the timeout, up to maxDoublings times. The timeout is reset after
+	// falseAlarmMemory in which half of the original one would have been enough.
 	maxDoublings     = 4
 	falseAlarmMemory = 5 * time.Second
+	// tickError is how much two measurements of the same silence can differ. A silence that ends
+	// this close to the timeout counts as a false alarm, because the next one may reach it.
+	tickError = 2 * Tick
 
 	// unreadyGrace is how long calls keep retrying an Unready server, which may be starting up.
 	unreadyGrace = time.Second
@@ -99,7 +102,8 @@ type Machine struct {
 
 	isRTTMeasured bool // if false, rtt is estimated from the dial time
 	falseAlarms   int
-	longSilenceAt time.Time // when a silence last needed the doubled timeout
+	isNearLimit   bool      // a response to the current silence counts as a false alarm
+	longSilenceAt time.Time // when a silence last kept the false alarms from expiring
 
 	redialedAt time.Time // when the current redial started; zero if none
 	nextRedial time.Time
@@ -255,13 +259,16 @@ func (m *Machine) Unresponsive(since time.Duration, isBusy bool) {
 		}
 
 		overdue := m.ProbeDelay()
-		tolerated := max(minSilence-overdue, overdue+Tick) << m.falseAlarms
+		tolerated := max(minSilence-overdue, overdue+Tick)
 		if isBusy {
 			tolerated *= bulkFactor
 		}
 		if since >= tolerated/2 {
 			m.longSilenceAt = now
 		}
+
+		tolerated <<= m.falseAlarms
+		m.isNearLimit = since >= max(tolerated-tickError, overdue)
 
 		switch {
 		case since >= tolerated:
@@ -275,7 +282,7 @@ func (m *Machine) Unresponsive(since time.Duration, isBusy bool) {
 // Responded records that bytes have arrived from the server.
 func (m *Machine) Responded() {
 	m.apply(func(now time.Time) {
-		if m.silence == Silent {
+		if m.silence != Healthy && m.isNearLimit {
 			m.falseAlarms = min(m.falseAlarms+1, maxDoublings)
 			m.longSilenceAt = now
 		}

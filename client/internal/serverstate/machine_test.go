@@ -79,12 +79,16 @@ func TestTransitions(t *testing.T) {
 		"only long silences keep the doubled timeout": {
 			{unresponsive(400 * ms), Silent}, {(*Machine).Responded, Healthy},
 			{wait(falseAlarmMemory), Healthy},
-			{unresponsive(700 * ms), Suspect}, {(*Machine).Responded, Healthy},
+			{unresponsive(200 * ms), Suspect}, {(*Machine).Responded, Healthy},
 			{wait(falseAlarmMemory), Healthy},
-			{unresponsive(700 * ms), Suspect}, {(*Machine).Responded, Healthy},
+			{unresponsive(500 * ms), Suspect}, {(*Machine).Responded, Healthy},
 			{wait(falseAlarmMemory), Healthy},
-			{unresponsive(300 * ms), Suspect}, {(*Machine).Responded, Healthy},
+			{unresponsive(100 * ms), Suspect}, {(*Machine).Responded, Healthy},
 			{wait(ms), Healthy}, {unresponsive(400 * ms), Silent},
+		},
+		"a silence near the timeout doubles it": {
+			{unresponsive(200 * ms), Suspect}, {(*Machine).Responded, Healthy},
+			{unresponsive(700 * ms), Suspect}, {unresponsive(800 * ms), Silent},
 		},
 		"distant server": {
 			{measured(300 * ms), Healthy}, {unresponsive(500 * ms), Healthy},

@@ -42,6 +42,17 @@ func (p *Patience) Covers(now time.Time, timeout time.Duration) bool {
 	return p.isOnAt(now) && timeout < 2*p.timeout
 }
 
+// Timeout returns the timeout of the last slow read, or 0 if the client isn't patient. A shorter
+// silence is no sign of a hung server.
+func (p *Patience) Timeout(now time.Time) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.isOnAt(now) {
+		return 0
+	}
+	return p.timeout
+}
+
 // NoteSlow records a read for which half of its timeout wasn't enough.
 func (p *Patience) NoteSlow(now time.Time, timeout time.Duration) {
 	p.mu.Lock()
