@@ -86,9 +86,12 @@ func forEachTCPPath(t *testing.T, test func(*testing.T, path)) {
 	})
 }
 
-// wantHalf requires a scenario to succeed in two of four attempts. It is for scenarios that depend
-// on a client's real timers, which a busy machine can exceed. It omits the attempts that can't
+// wantHalf requires a scenario to succeed in two of four attempts. It omits the attempts that can't
 // change the result.
+//
+// It is only for the JavaScript, Python, Java and PHP clients, in scenarios that depend on their
+// timers. They run in other processes and wait on real sockets, so testing/synctest can't simulate
+// their time, and a busy machine can exceed their timeouts. The Go SDK gets one attempt.
 func wantHalf(t *testing.T, want string, succeeds func() bool) {
 	t.Helper()
 	const attempts = 4

@@ -23,6 +23,10 @@ func TestHealthyServerKeepsItsConnections(t *testing.T) {
 	testlong.Skip(t)
 	t.Parallel()
 	forEachPath(t, func(t *testing.T, p path) {
+		if p.name == "gRPC" {
+			t.Skip("client/slow_links_test.go counts the Go SDK's connections, in simulated time")
+		}
+
 		volume := filepath.Join(t.TempDir(), "data")
 		replica := &server{ServerProcess: clitest.Checked.Replica(t, volume, "--max-staleness=1h")}
 		replica.grant(t, anna)
@@ -40,8 +44,7 @@ func TestHealthyServerKeepsItsConnections(t *testing.T) {
 			// The sidecar needs time to notice the change, and a first write may open a connection.
 			testwait.For(t, want, func() bool { return call("visitor") == want })
 
-			// A timeout or a hedge opens a connection too.
-			wantHalf(t, want+" without a reconnect", func() bool {
+			staysConnected := func() bool {
 				p.awaitUse(t, sidecar, c)
 				before := opened()
 				if call("visitor") != want {
@@ -52,7 +55,15 @@ func TestHealthyServerKeepsItsConnections(t *testing.T) {
 				return !within(time.Second, func() bool {
 					return c.check(anna) != allowed || opened() > before
 				})
-			})
+			}
+
+			// An HTTP client's timeout or hedge opens a connection too. The direct path counts only
+			// streams, which a pause of the only server doesn't replace.
+			if p.driver != nil {
+				wantHalf(t, want+" without a reconnect", staysConnected)
+			} else if !staysConnected() {
+				t.Errorf("got another outcome or a new stream, want %s on the same stream", want)
+			}
 		}
 
 		replica.Kill(t)

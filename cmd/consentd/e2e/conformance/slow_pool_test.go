@@ -24,11 +24,10 @@ type pool struct {
 
 	sidecar         *server
 	first, fallback *testnet.Proxy
-	usesHTTP        bool
 }
 
-// forEachPool runs a scenario for each client that adapts to slow servers. The servers begin fast.
-// Each attempt has a new client.
+// forEachPool runs a scenario for each HTTP client that adapts to slow servers. The servers begin
+// fast. Each attempt has a new client.
 func forEachPool(t *testing.T, want string, scenario func(*testing.T, pool) bool) {
 	t.Helper()
 	forEachPoolWith(t, poolTimeout, want, scenario)
@@ -43,6 +42,9 @@ func forEachPoolWith(
 	replica := startReplica(t, clitest.Checked)
 
 	forEachTCPPath(t, func(t *testing.T, p path) {
+		if p.driver == nil {
+			t.Skip("client/slow_links_test.go has the Go SDK's scenarios, in simulated time")
+		}
 		if p.streams == 0 {
 			t.Skip("PHP doesn't adapt to slow servers, and filters cover Java's single requests")
 		}
@@ -57,17 +59,12 @@ func forEachPoolWith(
 			})
 
 			// A slow first call of a new process would move its client to the fallback for seconds.
-			// The Go SDK runs in this process, and connects to its fallback in advance.
-			usesHTTP := p.driver != nil
-			thaw := func() {}
-			if usesHTTP {
-				thaw = fallback.Freeze()
-			}
+			thaw := fallback.Freeze()
 			warmUp(t, c)
 			p.awaitUse(t, sidecar, c)
 			thaw()
 
-			return scenario(t, pool{c.logged(t), sidecar, first, fallback, usesHTTP})
+			return scenario(t, pool{c.logged(t), sidecar, first, fallback})
 		})
 	})
 }
@@ -100,16 +97,10 @@ func (p pool) setRoundTrip(d time.Duration) {
 
 func (p pool) answers() bool { return p.check(anna) == allowed }
 
-// slowDown delays both servers, and makes the calls that the client may lose. That is one call, and
-// for the Go SDK one more at each server: it takes half a second of silence for a hang, until that
-// server has responded late.
+// slowDown delays both servers, and makes the one call that the client may lose.
 func (p pool) slowDown(roundTrip time.Duration, call func(subject string) string) {
 	p.setRoundTrip(roundTrip)
 	call(anna)
-	if !p.usesHTTP {
-		call(anna)
-		call(anna)
-	}
 }
 
 // adaptsTo returns whether checks are answered again after both servers have slowed down.
@@ -125,10 +116,9 @@ func (p pool) answersWhileFirstHangs() bool {
 }
 
 // failsOver returns whether one check waits for the hung first server, and is still answered.
-// The Go SDK also detects a silent stream, so its wait has no minimum.
 func (p pool) failsOver() bool {
 	began := time.Now()
-	return p.answersWhileFirstHangs() && (!p.usesHTTP || time.Since(began) > poolTimeout/4)
+	return p.answersWhileFirstHangs() && time.Since(began) > poolTimeout/4
 }
 
 // requests returns the number of checks and filtered ids that the sidecar has counted. Messages
@@ -217,11 +207,7 @@ func TestSingleTimeoutsKeepFirstServer(t *testing.T) {
 // The timeout is short, so the first server is probed more often than the patience expires.
 func TestProbesDoNotProlongPatience(t *testing.T) {
 	const timeout, interval = 400 * time.Millisecond, 800 * time.Millisecond
-	forEachPoolWith(t, timeout, "a probe that fails over", func(t *testing.T, p pool) bool {
-		if !p.usesHTTP {
-			t.Skip("the Go SDK probes with health checks")
-		}
-
+	forEachPoolWith(t, timeout, "a probe that fails over", func(_ *testing.T, p pool) bool {
 		defer p.first.Freeze()()
 		thaw := p.fallback.Freeze()
 		p.check(anna)
