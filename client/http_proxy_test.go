@@ -14,6 +14,7 @@ import (
 
 	"github.com/consentd/consentd/internal/test/testca"
 	"github.com/consentd/consentd/internal/test/testexec"
+	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testnet"
 	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/resolver"
@@ -74,6 +75,7 @@ func tunnel(client net.Conn, routes map[string]string) {
 
 // TestHTTPSProxy runs in a subprocess, because net/http reads the environment only once.
 func TestHTTPSProxy(t *testing.T) {
+	testlong.Skip(t)
 	const isChild = "CONSENTD_TEST_PROXY"
 	if os.Getenv(isChild) == "" {
 		child := testexec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestHTTPSProxy$")
