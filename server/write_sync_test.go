@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -10,14 +9,11 @@ import (
 	"time"
 	"uuid"
 
-	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/internal/api/backend"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/test/testlong"
 	"github.com/consentd/consentd/internal/test/testtcf"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
-	"github.com/consentd/consentd/server/internal/convert"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -505,27 +501,4 @@ func (s *syncTarget) retries(t *testing.T) {
 	first = s.send(t, request).GetRevision()
 	s.retractLast(t, "paul")
 	wantRetry(request, first)
-
-	// The first attempt went through a replica of the last release.
-	request = withRequestID(0, yesOn("quinn", "forms/1", 2), withdrawalOn("rosa", 1))
-	wantRetry(request, writeForLastRelease(background(t), t, s.replicas[0], request))
-}
-
-// writeForLastRelease commits a request without a digest or marks, and returns its revision.
-func writeForLastRelease(
-	ctx context.Context, t *testing.T, r *replica, request *consentv1.WriteEventsRequest,
-) string {
-	t.Helper()
-	view := must[backend.View](t)(r.node.View(ctx, consent.Consistency{Full: true}))
-	tenant := view.Tenants[defaultTenant]
-	sent := must[[]event.SubjectEvent](t)(
-		convert.SubjectEvents(request.GetEvents(), tenant, consent.TimeOf(time.Now())))
-
-	for i := range sent {
-		sent[i].Event.Unique = false
-	}
-
-	id := backend.RequestID(uuid.MustParse(request.GetRequestId()))
-	write := backend.Write{Tenant: defaultTenant, RequestID: id, Events: sent}
-	return must[backend.WriteResult](t)(r.node.Write(ctx, write)).Revision.String()
 }

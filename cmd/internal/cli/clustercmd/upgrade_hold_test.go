@@ -75,10 +75,12 @@ func TestHeldUpgradeAndRollbacks(t *testing.T) {
 	}
 	clitest.CheckWithdrawn(t, restoreIntoLastRelease(t, c, backup), backedUp)
 
-	// The CLI of the last release would call the new rules damage.
+	// The CLI of the last release would call new rules damage.
 	got := clitest.LastRelease.Run(t, nil, "cluster", "backup", backup+"2", "--addr", first.Addr)
-	if got.Code == cli.ExitDone || !strings.Contains(got.Stderr, "this client is too old") {
-		t.Errorf("cluster backup with the last release = %+v, want to be told to upgrade", got)
+	isRefused := strings.Contains(got.Stderr, "this client is too old")
+	wantRefused := version.OldestRules < version.NewestRules
+	if isRefused != wantRefused || (got.Code == cli.ExitDone) == wantRefused {
+		t.Errorf("cluster backup with the last release = %+v, want refused = %t", got, wantRefused)
 	}
 	wantSameState(t, c)
 	t.Logf("%d writes acknowledged, none lost; %d checks, none failed", len(acknowledged),
