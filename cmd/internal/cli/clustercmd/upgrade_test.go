@@ -86,6 +86,34 @@ func runAs(t *testing.T, c *clitest.Cluster, m *clitest.Member, by clitest.Progr
 	c.WaitStatus(t, m, "a cluster of three again", clitest.Healthy(3, 3))
 }
 
+// TestOptOutPassesUninformedLeader has a leader of the last release that has never reached one of
+// the members, and so rejects the commands of an upgraded replica. The client must fail over.
+func TestOptOutPassesUninformedLeader(t *testing.T) {
+	t.Parallel()
+	c := clitest.LastRelease.Cluster(t, 3)
+	leader, upgraded, absent := c.Members[0], c.Members[1], c.Members[2]
+	c.WaitStatus(t, leader, "a cluster of three", clitest.Healthy(3, 3))
+	runAs(t, c, upgraded, clitest.Plain)
+
+	absent.Kill(t)
+	leader.Kill(t)
+	if err := os.Remove(filepath.Join(leader.Data, "members.rules")); err != nil {
+		t.Fatal(err)
+	}
+	leader.Start(t)
+	c.WaitStatus(t, leader, "the old replica to lead", func(s clitest.ClusterState) bool {
+		if s.Leader == upgraded.ID {
+			clitest.Ask(t, upgraded.Addr, "cluster", "transfer-leader", leader.ID)
+		}
+		return s.Leader == leader.ID
+	})
+
+	sdk := clitest.SDK(t, upgraded.Addr, client.WithFallback(leader.Addr))
+	if err := sdk.Withdraw(t.Context(), "anna", "newsletter/email"); err != nil {
+		t.Errorf("Withdraw() = %v, want a failover to the leader", err)
+	}
+}
+
 // putRolling applies a policy that changes no decision.
 func putRolling(t *testing.T, m *clitest.Member, number int) {
 	t.Helper()
