@@ -73,6 +73,8 @@ func (s *checkStream) startDeferred() {
 }
 
 func (s *checkStream) startBlocking(question deferredQuestion) {
+	// The check may wait for seconds, and the rest of its message may be a long list.
+	question.Check.Detach()
 	s.async.Go(func() { s.answerBlocking(&question) })
 }
 

@@ -2,6 +2,8 @@ package wire
 
 import (
 	"math"
+	"slices"
+	"strings"
 	"time"
 
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
@@ -31,6 +33,27 @@ type Question struct {
 
 // Size returns the encoded size of a decoded request.
 func (q *Question) Size() int { return q.size }
+
+// Detach copies the strings of a decoded request, which otherwise keep its whole message in memory.
+func (q *Question) Detach() {
+	q.Tenant, q.Subject = strings.Clone(q.Tenant), strings.Clone(q.Subject)
+	q.Permissions = cloneStrings(q.Permissions)
+	q.AlsoKnownAs = cloneStrings(q.AlsoKnownAs)
+
+	if q.Signals != nil {
+		signals := *q.Signals
+		signals.TCString, signals.GPP = strings.Clone(signals.TCString), strings.Clone(signals.GPP)
+		q.Signals = &signals
+	}
+}
+
+func cloneStrings(texts []string) []string {
+	clones := slices.Clone(texts)
+	for i, text := range clones {
+		clones[i] = strings.Clone(text)
+	}
+	return clones
+}
 
 // MaxSize returns an upper bound on the request's encoded size when it is nested in a
 // StreamCheckRequest.
