@@ -154,8 +154,8 @@ func forEachDelay(t *testing.T, test func(t *testing.T, roundTrip, timeout, phas
 	t.Helper()
 	const ms = time.Millisecond
 	for _, timeout := range []time.Duration{50 * ms, 500 * ms, 1000 * ms, 1900 * ms} {
-		for i, percent := range []time.Duration{45, 60, 75, 90} {
-			roundTrip := timeout * percent / 100
+		for i, percent := range []int{45, 60, 75, 90} {
+			roundTrip := timeout * time.Duration(percent) / 100
 			t.Run(fmt.Sprint(roundTrip, " of ", timeout), func(t *testing.T) {
 				test(t, roundTrip, timeout, time.Duration(i)*37*ms)
 			})

@@ -54,6 +54,7 @@ func NewProxy(tb testing.TB, target string, roundTrip time.Duration) *Proxy {
 // NewLink returns a proxy without a listener, for use with Wrap in a synctest bubble. It is closed
 // on test cleanup.
 func NewLink(tb testing.TB) *Proxy {
+	tb.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &Proxy{ctx: ctx, thawed: make(chan struct{})}
 	close(p.thawed)
