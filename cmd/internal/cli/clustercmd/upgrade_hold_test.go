@@ -50,10 +50,7 @@ func TestHeldUpgradeAndRollbacks(t *testing.T) {
 
 	// A single replica with --hold-upgrade holds the upgrade, even while that replica is down.
 	crashInto(clitest.Plain, hold, first)
-	status := clitest.Must(t, last.Addr, "cluster", "status")
-	if !strings.Contains(status, "held by n1") {
-		t.Errorf("cluster status at a replica of the last release = %s, want the hold", status)
-	}
+	wantUpgrade(t, last, version.OldestRules, "n1") // a replica of the last release shows the hold
 	crashInto(clitest.Plain, nil, c.Members[1:]...)
 	crashInto(clitest.Plain, hold, first)
 	wantUpgrade(t, last, version.OldestRules, "n1")
