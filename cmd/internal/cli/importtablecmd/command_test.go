@@ -75,6 +75,44 @@ func importJSON(t *testing.T, addr, path, flags string) output {
 	return clitest.Decode[output](t, clitest.Must(t, addr, command(path, flags+" -o json")...))
 }
 
+// TestIgnoredConsentStopsNothing resends a consent that an opt-out has ended. As the first consent
+// of the table, it is also a sample of the dry run.
+func TestIgnoredConsentStopsNothing(t *testing.T) {
+	t.Parallel()
+	stale := "anna,true," + monthsAgo(1) + ",forms/1"
+	others := []string{"ben,false," + monthsAgo(1) + ",", "cara,true," + monthsAgo(1) + ",forms/3"}
+
+	for line, rows := range map[int][]string{
+		2: append([]string{stale}, others...),
+		4: append(slices.Clone(others), stale),
+	} {
+		addr := startServer(t, policy)
+		run := func(rows []string, flags string) (clitest.Result, string) {
+			path := writeTable(t, append([]string{"id,analytics,at,form"}, rows...)...)
+			args := strings.Fields("--id id --answer analytics --chosen-at at --proof-column form " +
+				"--method app --source crm " + flags)
+			return clitest.Ask(t, addr, append([]string{"import-table", path}, args...)...), path
+		}
+		run([]string{
+			"anna,true," + monthsAgo(3) + ",forms/1", "ben,true," + monthsAgo(3) + ",forms/2",
+		}, "")
+		clitest.Must(t, addr, "record", "withdraw", "anna", "analytics", "--at", monthsAgo(2))
+
+		if got, _ := run(rows, "--dry-run"); got.Code != cli.ExitDone {
+			t.Errorf("dry run with the stale consent in line %d = %+v, want exit code 0", line, got)
+		}
+		got, path := run(rows, "")
+		isNamed := strings.Contains(got.Stderr, fmt.Sprintf("%s: line %d: ", path, line))
+		isCounted := strings.Contains(got.Stdout, "1 written, 0 unchanged, 0 superseded, 1 ignored")
+		if got.Code != cli.ExitDone || !isNamed || !isCounted {
+			t.Errorf("import = %+v, want exit code 0, and line %d named and counted", got, line)
+		}
+		wantReasons(t, addr, map[string]string{
+			"anna analytics": "WITHDRAWN", "ben analytics": "WITHDRAWN", "cara analytics": "ALLOW",
+		})
+	}
+}
+
 // TestMigration previews a table, imports it twice, and undoes the imports.
 func TestMigration(t *testing.T) {
 	t.Parallel()

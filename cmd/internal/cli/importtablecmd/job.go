@@ -48,18 +48,20 @@ func (j *job) validateSamples(ctx context.Context) error {
 		}
 	}
 
-	var rejected rejections
+	var rejected rowErrors
 	dryRun := client.ImportOptions{ValidateOnly: true}
 	for response, err := range j.server.Import(ctx, renumbered, dryRun) {
 		if err != nil {
 			return err
 		}
 		for _, result := range response.GetResults() {
-			rejected.add(samples[result.GetRow()-1].GetRow(), result)
+			if isRejected(result) {
+				rejected.add(samples[result.GetRow()-1].GetRow(), result)
+			}
 		}
 	}
 
-	if err := rejected.err(j.table); err != nil {
+	if err := rejected.err(j.table, rejectedFormat); err != nil {
 		return fmt.Errorf("nothing was written: %w", err)
 	}
 	return nil
@@ -104,7 +106,7 @@ func (j *job) writeRows(
 	progress := j.cli.NewProgress()
 	defer progress.Clear()
 
-	var rejected rejections
+	var rejected, ignored rowErrors
 	for response, err := range j.server.Import(ctx, j.table.Events(answer), client.ImportOptions{
 		Number:      j.out.Number,
 		Interrupted: func(error) { progress.Messagef("consentd: connection lost, resuming") },
@@ -124,7 +126,12 @@ func (j *job) writeRows(
 		j.out.Revision = response.GetRevision()
 
 		for _, result := range response.GetResults() {
-			rejected.add(result.GetRow(), result)
+			switch {
+			case isRejected(result):
+				rejected.add(result.GetRow(), result)
+			case isIgnored(result):
+				ignored.add(result.GetRow(), result)
+			}
 			counts.add(result)
 			if retracted := result.GetStillRetracted(); len(retracted) > 0 {
 				j.retracted[result.GetRow()] = retracted
@@ -134,7 +141,11 @@ func (j *job) writeRows(
 			return fmt.Sprintf("wrote %d rows with %s", counts.rows(), name)
 		})
 	}
-	return rejected.err(j.table)
+
+	if warning := ignored.err(j.table, ignoredFormat); warning != nil {
+		progress.Messagef("consentd: warning: %v", warning)
+	}
+	return rejected.err(j.table, rejectedFormat)
 }
 
 // isRestored reports whether a revision's epoch differs from that of earlier revisions.
@@ -147,30 +158,42 @@ func (j *job) isRestored(token string) bool {
 	return revision.Epoch != j.epoch
 }
 
-const maxListedRejections = 10
+// isIgnored reports whether a row was written, but has a consent without effect. That loses no
+// opt-out, and is normal for a table that is imported every night.
+func isIgnored(result *consentv1.ImportRowResult) bool {
+	return result.GetStatus() != nil &&
+		cli.ReasonOf(result.GetStatus()) == consentv1.ErrorReason_NO_EFFECT.String()
+}
 
-// rejections are the rows that the server has rejected.
-type rejections struct {
+func isRejected(result *consentv1.ImportRowResult) bool {
+	return result.GetStatus() != nil && !isIgnored(result)
+}
+
+const (
+	maxListedRows = 10
+
+	rejectedFormat = "the server rejected %s:%s"
+	ignoredFormat  = "a consent has no effect in %s:%s"
+)
+
+// rowErrors collects rows whose result has an error.
+type rowErrors struct {
 	count   int
-	numbers []uint64 // row numbers of the first rejections
+	numbers []uint64 // numbers of the first rows
 	reasons []string
 }
 
-// add records a row's result if it is a rejection.
-func (r *rejections) add(number uint64, result *consentv1.ImportRowResult) {
-	if result.GetStatus() == nil {
-		return
-	}
-
+func (r *rowErrors) add(number uint64, result *consentv1.ImportRowResult) {
 	r.count++
-	if len(r.numbers) < maxListedRejections {
+	if len(r.numbers) < maxListedRows {
 		r.numbers = append(r.numbers, number)
 		r.reasons = append(r.reasons, cli.StatusText(result.GetStatus()))
 	}
 }
 
-// err returns an error that lists the first rejected rows, or nil if there are none.
-func (r *rejections) err(table *consenttable.Table) error {
+// err returns an error that lists the first rows, or nil if there are none. format takes the number
+// of rows and their list.
+func (r *rowErrors) err(table *consenttable.Table, format string) error {
 	if r.count == 0 {
 		return nil
 	}
@@ -181,6 +204,5 @@ func (r *rejections) err(table *consenttable.Table) error {
 		place := places[number]
 		fmt.Fprintf(&text, "\n  %s: line %d: %s", place.File, place.Line, r.reasons[i])
 	}
-	rejected := fmt.Errorf("the server rejected %s:%s", wording.CountOf(r.count, "row"), &text)
-	return errors.Join(rejected, err)
+	return errors.Join(fmt.Errorf(format, wording.CountOf(r.count, "row"), &text), err)
 }

@@ -35,6 +35,7 @@ type results struct {
 	Written    int `json:"written"`
 	Unchanged  int `json:"unchanged"`
 	Superseded int `json:"superseded"`
+	Ignored    int `json:"ignored,omitempty"`
 }
 
 func (r *results) add(result *consentv1.ImportRowResult) {
@@ -42,7 +43,9 @@ func (r *results) add(result *consentv1.ImportRowResult) {
 	has := func(effect consentv1.Effect) bool { return slices.Contains(effects, effect) }
 
 	switch {
-	case result.GetStatus() != nil: // a rejection fails the import
+	case isRejected(result): // a rejection fails the import
+	case isIgnored(result):
+		r.Ignored++
 	case has(consentv1.Effect_EFFECT_APPLIED), has(consentv1.Effect_EFFECT_UNCOVERED):
 		r.Written++
 	case has(consentv1.Effect_EFFECT_SUPERSEDED):
@@ -52,11 +55,15 @@ func (r *results) add(result *consentv1.ImportRowResult) {
 	}
 }
 
-func (r *results) rows() int { return r.Written + r.Unchanged + r.Superseded }
+func (r *results) rows() int { return r.Written + r.Unchanged + r.Superseded + r.Ignored }
 
 func (r *results) String() string {
-	return fmt.Sprintf("%d written, %d unchanged, %d superseded",
+	text := fmt.Sprintf("%d written, %d unchanged, %d superseded",
 		r.Written, r.Unchanged, r.Superseded)
+	if r.Ignored > 0 {
+		text += fmt.Sprintf(", %d ignored", r.Ignored)
+	}
+	return text
 }
 
 func (out *output) table(w io.Writer) {
