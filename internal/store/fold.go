@@ -373,8 +373,12 @@ func (w *eventWriter) isPlainUse(key Key, s *pendingSubject, use *event.Event) b
 // signal's other objections have the same time. Their order doesn't matter, so it needs no history.
 // This is a hot path: a browser sends Global Privacy Control with every page view.
 func (w *eventWriter) isPlainRenewal(s *pendingSubject, ev *event.Event) bool {
+	if w.txn.predatesCorrections() || !isRenewedObjection(ev) {
+		return false
+	}
+
 	isLast := ev.OccurredAt == s.record.Newest() && ev.OccurredAt > s.before.Newest()
-	if w.txn.predatesCorrections() || !isRenewedObjection(ev) || !isLast || s.hasSummary() {
+	if !isLast || s.hasSummary() {
 		return false
 	}
 

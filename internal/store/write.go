@@ -50,8 +50,8 @@ type pendingWrite struct {
 	original *storedEvent
 }
 
-// isRestored reports whether the write carries an existing event over into a restored state. An event
-// with a zero recordedAt counts as a new write instead, as in the releases that stored such events.
+// isRestored reports whether the write carries an existing event over into a restored state. An
+// event with a zero recordedAt is treated as a new write, as in the releases that stored it.
 func (w pendingWrite) isRestored() bool { return w.original != nil && w.original.recordedAt != 0 }
 
 // writeEvents atomically folds a write's events into their subjects, and sets their timestamps. It

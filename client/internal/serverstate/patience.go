@@ -43,7 +43,7 @@ func (p *Patience) Covers(now time.Time, timeout time.Duration) bool {
 }
 
 // Timeout returns the timeout of the last slow read, or 0 if the client isn't patient. A shorter
-// silence is no sign of a hung server.
+// silence doesn't indicate a hung server.
 func (p *Patience) Timeout(now time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()

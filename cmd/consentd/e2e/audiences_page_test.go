@@ -100,7 +100,7 @@ func TestAudiencesPage(t *testing.T) {
 	t.Parallel()
 	lookRuntime(t, "duckdb")
 	python := lookRuntime(t, "/usr/bin/python3")
-	if err := testexec.CommandContext(t.Context(), python, "-c", "import pandas").Run(); err != nil {
+	if testexec.CommandContext(t.Context(), python, "-c", "import pandas").Run() != nil {
 		missing(t, "%s has no pandas: .ci/run installs it", python)
 	}
 	job := newSegmentJob(t)

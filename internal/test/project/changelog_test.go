@@ -8,7 +8,7 @@ import (
 )
 
 // TestUpgradeStepsAreSorted checks the newest release in the changelog. Its steps follow the order
-// of an upgrade, and each begins with whom it concerns.
+// of an upgrade, and each begins by naming its audience.
 func TestUpgradeStepsAreSorted(t *testing.T) {
 	order := []string{
 		"Before the upgrade", "During the upgrade", "After the upgrade",
@@ -22,7 +22,7 @@ func TestUpgradeStepsAreSorted(t *testing.T) {
 		heading, text, _ := strings.Cut(section, "\n")
 		position := slices.Index(remaining, heading)
 		if position < 0 {
-			t.Fatalf("the changelog has the heading %q, want only %q, in that order", heading, order)
+			t.Fatalf("the changelog has the heading %q, want only %q, in order", heading, order)
 		}
 		remaining = remaining[position+1:]
 

@@ -89,8 +89,8 @@ func TestIgnoredConsentStopsNothing(t *testing.T) {
 		addr := startServer(t, policy)
 		run := func(rows []string, flags string) (clitest.Result, string) {
 			path := writeTable(t, append([]string{"id,analytics,at,form"}, rows...)...)
-			args := strings.Fields("--id id --answer analytics --chosen-at at --proof-column form " +
-				"--method app --source crm " + flags)
+			args := strings.Fields("--id id --answer analytics --chosen-at at " +
+				"--proof-column form --method app --source crm " + flags)
 			return clitest.Ask(t, addr, append([]string{"import-table", path}, args...)...), path
 		}
 		run([]string{
