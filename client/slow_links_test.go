@@ -189,8 +189,13 @@ func TestSlowLinksLoseOnlyFirstReads(t *testing.T) {
 		test := func(l *linkTest) {
 			time.Sleep(phase)
 			l.setRoundTrip(roundTrip)
-			l.lost(10)
-			l.wantLost(60)
+
+			// Each server has its own false alarms, and the client may reach the second one late.
+			const mostFalseAlarms = 2 * 4
+			if failed := l.lost(35); len(failed) > mostFalseAlarms {
+				l.Errorf("reads %v failed, want at most %d", failed, mostFalseAlarms)
+			}
+			l.wantLost(35)
 		}
 		withLinks(t, otherReads, firstServer, timeout, test)
 		withLinks(t, otherReads, bothServers, timeout, test)

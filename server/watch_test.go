@@ -146,7 +146,15 @@ func TestRestoreDuringChanges(t *testing.T) {
 	})
 	w.caughtUp(t)
 	r.memory.locked(r.memory.advance)
-	r.write(t, grant("anna", "newsletter/email"))
+
+	// The restore may overtake the write's report, which then has an unknown outcome.
+	_, err := r.records.WriteEvents(background(t), &consentv1.WriteEventsRequest{
+		Events: []*consentv1.Event{grant("anna", "newsletter/email")},
+	})
+	if err != nil && errorReason(err) != "OUTCOME_UNKNOWN" {
+		t.Fatal(err)
+	}
+
 	if reset := w.reset(
 		t, consentv1.WatchResetReason_WATCH_RESET_REASON_EPOCH,
 	); reset.GetEpoch() != memoryEpoch+1 {
