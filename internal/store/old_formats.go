@@ -161,6 +161,9 @@ func (s *pendingSubject) markStamped(stored *storedEvent) {
 // replica that is upgraded after a crash may apply it again, while the others don't.
 func (txn *entryTxn) predatesCorrections() bool { return txn.rules < version.CorrectionRules }
 
+// predatesSyncCopies reports whether the current command has the rules of 0.14.0 or earlier ones.
+func (txn *entryTxn) predatesSyncCopies() bool { return txn.rules < version.SyncCopyRules }
+
 // onlyNamedRenewal returns the renewal that added names in Event.Replaces, if there is one. A
 // command that predatesCorrections replaces no other.
 func onlyNamedRenewal(renewals []storedEvent, added *event.Event) []storedEvent {
