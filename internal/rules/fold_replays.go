@@ -247,8 +247,11 @@ func (c *FoldContext) IndexOfOriginal(history []event.Event, ev event.Event) int
 	encoded := event.AppendEvent(nil, ev.WithoutArrivalMetadata())
 	var encodedOld []byte
 	for i := range history {
-		if history[i].Kind != ev.Kind ||
-			history[i].Evidence.Reference != ev.Evidence.Reference {
+		// The choices of a form differ only in their permissions.
+		mayBeEqual := history[i].Kind == ev.Kind &&
+			history[i].Evidence.Reference == ev.Evidence.Reference &&
+			slices.Equal(history[i].Scope.Permissions, ev.Scope.Permissions)
+		if !mayBeEqual {
 			continue
 		}
 

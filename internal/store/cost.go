@@ -97,7 +97,7 @@ func (s *Store) EstimateCost(command *Command) (Cost, error) {
 	var old map[Key][]int
 	if command.Write != nil {
 		s.countReads(command.Write, reads, cost.Long)
-		old = command.Write.oldEvents(s.Head().Now)
+		old = command.Write.batchableEvents(s.Head().Now, command.Rules)
 	}
 
 	err := s.withState(func(st *state) error {

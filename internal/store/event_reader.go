@@ -96,33 +96,6 @@ func (r *eventReader) eventsWith(key Key, references []string) (events []storedE
 	return events
 }
 
-// usesAndRetractions returns a subject's retractions, and the events that may have a reference. It
-// gives up if the subject has limit events or more.
-func (r *eventReader) usesAndRetractions(
-	key Key, reference string, limit int,
-) (events []storedEvent, isLong bool) {
-	text, count := []byte(reference), 0
-	r.fail(scanEvents(r.reader, subjectPrefix(nil, key), func(position, value []byte) error {
-		if count++; count == limit {
-			return errStop
-		}
-
-		// An unreadable value isn't skipped, so that decoding it reports the error.
-		fields, _, _ := readEventHeader(value)
-		isOther := fields.Err == nil && event.EventKindOf(fields.Rest) != event.Retracted
-		if isOther && !bytes.Contains(value, text) {
-			return nil
-		}
-
-		stored, err := decodeEventValue(position, value)
-		if err == nil && stored.retainedUntil == 0 {
-			events = append(events, stored)
-		}
-		return err
-	}))
-	return events, count == limit
-}
-
 // eventsOfKind returns a subject's events whose kind satisfies isWanted.
 func (r *eventReader) eventsOfKind(key Key, isWanted func(event.Kind) bool) []storedEvent {
 	var events []storedEvent

@@ -44,14 +44,15 @@ func (c *eventCorrector) firstUseUnderFormerName(p *policy.Permission) (first co
 }
 
 // firstUse returns the time of an id's first stored event that part repeats, or zero.
-func (c *eventCorrector) firstUse(key Key, part *event.Event) (first consent.Time) {
-	stored := c.txn.eventsWith(key, []string{part.Evidence.Reference})
-	for _, known := range withChanges(stored, c.txn.subject(key).changes) {
-		if rules.IsReplayOf(part, known.event) {
-			first = earliest(first, known.at)
+func (c *eventCorrector) firstUse(key Key, part *event.Event) consent.Time {
+	for use := range c.txn.search(key, keyOfUse(part), event.MinTime, event.MaxTime+1) {
+		// The rules of 0.14.0 overlook a confirmation or a lifting event of an earlier entry.
+		isOverlooked := c.txn.predatesSyncCopies() && part.Kind != event.Granted && use.change == 0
+		if !isOverlooked {
+			return use.at
 		}
 	}
-	return first
+	return 0
 }
 
 // repeatsEndedEvent reports whether a Unique event repeats one that a blocking event has ended. The
@@ -110,22 +111,26 @@ func (c *eventCorrector) hasValidUse(key Key, part *event.Event, until consent.T
 		return true
 	}
 
-	// A backfill would read a long history for each event, and the fold backdates them anyway.
-	if len(s.changes) > maxRecentEvents || s.counted >= maxSearched {
-		return false
-	}
-	stored, isLong := c.txn.usesAndRetractions(key, part.Evidence.Reference, maxSearched)
-	if isLong {
-		s.counted = maxSearched
+	// The fold backdates the events of a backfill or a long history anyway.
+	if len(s.changes) > maxRecentEvents || c.txn.isTooLongToSearch(key, s) {
 		return false
 	}
 
-	history := withChanges(stored, s.changes)
-	retracted := retractionTargetsOf(c.txn.plainEvents(history))
-	return slices.ContainsFunc(history, func(known storedEvent) bool {
-		isUse := known.at <= until && rules.IsReplayOf(part, known.event)
-		return isUse && !retracted.has(known.event)
-	})
+	for use := range c.txn.search(key, keyOfUse(part), event.MinTime, until+1) {
+		if !c.txn.retractedOf(key).has(use.event) {
+			return true
+		}
+	}
+	return false
+}
+
+// isTooLongToSearch reports whether the ledger has maxSearched or more of a subject's events.
+func (txn *entryTxn) isTooLongToSearch(key Key, s *pendingSubject) bool {
+	if !s.isCounted && s.counted < maxSearched {
+		s.counted = txn.countEvents(key, maxSearched)
+		s.isCounted = s.counted < maxSearched
+	}
+	return s.counted >= maxSearched
 }
 
 // correctsUndoneImport reports whether the event takes the place of one whose import was undone,

@@ -119,10 +119,16 @@ func (d *eventDater) needsLaterTime() bool {
 		other := change.event.event
 
 		// At equal timestamps, blocking events are already folded after non-blocking ones.
-		if other.OccurredAt != ev.OccurredAt || !other.IsDenial() {
+		if other.OccurredAt != ev.OccurredAt {
 			return false
 		}
-		return followsAny || (!d.isImported && other.ID() == ev.ID())
+		if followsAny {
+			return other.IsDenial()
+		}
+
+		// A signal has many objections, so hash only those of the same permissions.
+		mayBeEqual := !d.isImported && slices.Equal(other.Scope.Permissions, ev.Scope.Permissions)
+		return mayBeEqual && other.ID() == ev.ID()
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
+	"github.com/consentd/consentd/internal/rules/version"
 )
 
 // An out-of-order event forces a refold: the id's record is rebuilt from its whole history. A
@@ -26,6 +27,8 @@ const (
 	// maxUnbatchedEvents is the number of backdated events above which even in-order events are
 	// batched.
 	maxUnbatchedEvents = 8
+	// maxUnbatchedChoices is the number of choices above which even a recent form is batched.
+	maxUnbatchedChoices = 16
 	// maxShortHistory is the maximum length of a history that is cheap enough to refold per event.
 	maxShortHistory = 64
 	// maxBatchedHistory is the length at which a history of consents is too long to fold even once.
@@ -40,27 +43,51 @@ func isOldEvent(ev *event.Event, now consent.Time) bool {
 	return hasOldTime && rules.FoldsTogether(ev) && !isSelfLink(ev)
 }
 
-// oldEvents returns the indexes of the events that satisfy isOldEvent, grouped by subject.
-func (w *WriteCommand) oldEvents(now consent.Time) map[Key][]int {
+// batchableEvents returns the indexes of the events that may be folded as a batch, grouped by
+// subject. They satisfy isOldEvent, or are the choices of a wide form.
+func (w *WriteCommand) batchableEvents(now consent.Time, by version.Rules) map[Key][]int {
 	if len(w.Events) < minLateEventsToBatch {
 		return nil
 	}
 
+	isWideForm := by >= version.SyncCopyRules && w.isWideForm()
 	positions := map[Key][]int{}
 	for i := range w.Events {
-		if keyed := &w.Events[i]; isOldEvent(&keyed.Event, now) && !w.isUntimedCopy(i) {
+		keyed := &w.Events[i]
+		if isWideForm || (isOldEvent(&keyed.Event, now) && !w.isUntimedCopy(i)) {
 			positions[keyed.Key] = append(positions[keyed.Key], i)
 		}
 	}
 	return positions
 }
 
-// foldOldEvents applies the backdated events (see isOldEvent) of each subject that has enough of
+// isWideForm reports whether the write consists of many consents and opt-outs of one id with one
+// time, such as a choice for each partner. No clock skew correction of one choice depends on
+// another, however recent they are.
+func (w *WriteCommand) isWideForm() bool {
+	first, sent := &w.Events[0], len(w.Events)-w.Request.Copies
+	if sent <= maxUnbatchedChoices || first.Event.OccurredAt < event.MinTime {
+		return false
+	}
+
+	for i := range w.Events {
+		ev := &w.Events[i].Event
+		isOfPerson := i >= sent || w.Events[i].Key == first.Key
+		hasSameTime := ev.OccurredAt == first.Event.OccurredAt && !ev.LacksTime()
+		isChoice := reorderRank(ev) != 0 && ev.Replaces == 0 // a batch prunes no renewals
+		if !isOfPerson || !hasSameTime || !isChoice {
+			return false
+		}
+	}
+	return true
+}
+
+// foldOldEvents applies the events from batchableEvents of each subject that has enough of
 // them for a batch, along with that subject's retractions. It stores event i's result in
 // effects[i], and leaves the other elements zero.
 func (w *eventWriter) foldOldEvents(folds []eventFold, effects []event.Effect) {
 	txn, events := w.txn, w.write.Events
-	bySubject := w.write.oldEvents(txn.now)
+	bySubject := w.write.batchableEvents(txn.now, txn.rules)
 	for i := 0; i < len(events) && txn.err == nil; i++ {
 		positions := bySubject[events[i].Key]
 		isFirst := len(positions) > 0 && positions[0] == i

@@ -45,7 +45,7 @@ func (w *eventWriter) foldEvents(linkExists []bool) (effects []event.Effect, def
 	if !txn.isOutdated() && !w.write.isRestored() {
 		w.foldOldEvents(folds, effects)
 		folds, deferred = w.deferUntimed(folds)
-		putConsentsFirst(folds)
+		w.putConsentsFirst(folds)
 	}
 	w.foldEach(folds, effects)
 
@@ -117,16 +117,18 @@ func isSelfLink(ev *event.Event) bool {
 	return ev.Kind == event.Linked && len(ev.Linked) < 2
 }
 
-// maxReorderedEvents is the number of events that putConsentsFirst sorts at once.
-const maxReorderedEvents = 256
-
 // putConsentsFirst moves consents ahead of opt-outs with the same id and timestamp, such as those
 // from one preference page. Opt-outs sort last on ties, so a consent folded after them would count
 // as out of order. The effects don't change, because no consent moves past an opt-out of the same
 // permission.
-func putConsentsFirst(folds []eventFold) {
+func (w *eventWriter) putConsentsFirst(folds []eventFold) {
+	maxSorted := 1024 // more than a form's choices, and few enough for canReorderWith
+	if w.txn.predatesSyncCopies() {
+		maxSorted = 256
+	}
+
 	for start := 0; start < len(folds); {
-		end, limit := start+1, min(len(folds), start+maxReorderedEvents)
+		end, limit := start+1, min(len(folds), start+maxSorted)
 		for end < limit && canReorderWith(folds[start:end], &folds[end]) {
 			end++
 		}

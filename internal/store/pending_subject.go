@@ -27,6 +27,9 @@ type pendingSubject struct {
 	// consents caches the subject's stored consents, which isPlainUse reads to see whether a Used
 	// event refers to one.
 	consents *[]storedEvent
+	// index and retractions are nil until their first use: see event_index.go.
+	index       *eventIndex
+	retractions *knownRetractions
 
 	pendingSummary
 

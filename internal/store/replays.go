@@ -40,17 +40,14 @@ func (p *replayPruner) prune(foldCtx rules.FoldContext) {
 func (p *replayPruner) replaceRenewedOptOut() {
 	renewal := p.added.event
 	var renewals []storedEvent
-	isOfKind := func(kind event.Kind) bool { return kind == renewal.Kind }
 	from := min(renewal.Replaces, p.added.at) // a tie may have moved that copy past this one
-	p.txn.eachEventAfterChanges(p.key, from, isOfKind, func(h *storedEvent) bool {
+	for h := range p.txn.search(p.key, keyOfRenewal(renewal), from, event.MaxTime+1) {
 		isSame := h.event.Objection == renewal.Objection &&
-			h.event.Evidence.Reference == renewal.Evidence.Reference &&
 			slices.Equal(h.event.Scope.Permissions, renewal.Scope.Permissions)
-		if isSame && h.event.Replaces != 0 && len(h.recordings) == 0 {
-			renewals = append(renewals, *h)
+		if isSame && len(h.recordings) == 0 {
+			renewals = append(renewals, *h.storedEvent)
 		}
-		return true
-	})
+	}
 
 	newest := p.added.at
 	if p.txn.predatesCorrections() {
@@ -80,18 +77,10 @@ func (p *replayPruner) removeRenewal(previous *storedEvent, renewedAt consent.Ti
 
 	// Keep the previous copy if another event, such as a retraction, may depend on it. Search from
 	// the time of the still earlier opt-out that it repeated.
-	isInterrupted := false
-	interrupts := func(kind event.Kind) bool {
-		isRoutine := kind == event.Linked || kind == event.Used || kind == event.AttributesSet
-		return !isRoutine && !kind.IsDenial()
+	for range txn.search(key, interruptionKey, previous.event.Replaces, event.MaxTime+1) {
+		return
 	}
-	txn.eachEventAfterChanges(key, previous.event.Replaces, interrupts, func(*storedEvent) bool {
-		isInterrupted = true
-		return false
-	})
-	if !isInterrupted {
-		s.removeReplay(previous)
-	}
+	s.removeReplay(previous)
 }
 
 // mayReplaceReplay reports whether the added event could make an earlier resent copy redundant. It
