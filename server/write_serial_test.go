@@ -72,13 +72,21 @@ type statement struct {
 	daysAgo int
 	// isUntimed marks a consent with neither a time nor a request id.
 	isUntimed bool
+
+	// sinceMidnight orders the events of one day.
+	sinceMidnight time.Duration
+	isForm        bool
+	// isCut marks a copy whose time is that of its original, cut short or read in another zone.
+	isCut bool
 }
 
 // oracleAllows reads the statements in the order of their arrival.
 func oracleAllows(statements []statement) bool {
-	const never = -1_000_000
+	const day = 24 * time.Hour
+	const never = -1000 * day
 	optedOutAt := never
-	firstUse := map[string]int{}
+	firstUse := map[string]time.Duration{}
+	isFormFirst := map[string]bool{}
 	allows := func() bool {
 		for _, at := range firstUse {
 			if at > optedOutAt {
@@ -89,9 +97,9 @@ func oracleAllows(statements []statement) bool {
 	}
 
 	for arrival, s := range statements {
-		at := -s.daysAgo
+		at := s.sinceMidnight - time.Duration(s.daysAgo)*day
 		if s.daysAgo == 0 {
-			at = arrival
+			at = time.Duration(arrival)
 		}
 
 		first, isUsed := firstUse[s.reference]
@@ -99,8 +107,10 @@ func oracleAllows(statements []statement) bool {
 		case s.reference == "":
 			optedOutAt = max(optedOutAt, at)
 		case s.isUntimed && optedOutAt != never && !allows():
+		case s.isCut && isFormFirst[s.reference]:
 		case !isUsed || at < first:
 			firstUse[s.reference] = at
+			isFormFirst[s.reference] = s.isForm
 		}
 	}
 	return allows()
@@ -151,7 +161,11 @@ type serialPerson struct {
 func newSerialPerson(id string, random *rand.Rand, replicas []*replica) *serialPerson {
 	p := &serialPerson{id: id, random: random, replicas: replicas, days: random.Perm(30)}
 	p.clients = make([][]*serialCall, 3)
-	for range 4 + random.IntN(2) {
+	calls := 4 + random.IntN(2)
+	if random.IntN(3) == 0 {
+		p.clients, calls = p.consentAndCutCopies(), 1
+	}
+	for range calls {
 		client := &p.clients[random.IntN(len(p.clients))]
 		*client = append(*client, p.randomCall())
 	}
@@ -194,17 +208,65 @@ func (p *serialPerson) randomCall() *serialCall {
 	}
 }
 
+// consentAndCutCopies returns the calls of three clients. A person refuses, and consents seconds
+// later. A sync sends that consent twice, with a less exact time.
+func (p *serialPerson) consentAndCutCopies() [][]*serialCall {
+	const exact = 9*time.Hour + 14*time.Minute + 40250*time.Millisecond
+	cuts := []time.Duration{
+		exact.Truncate(time.Second), exact.Truncate(time.Minute), 0,
+		exact - time.Hour, exact.Truncate(time.Minute) - 330*time.Minute,
+	}
+	cut := cuts[p.random.IntN(len(cuts))]
+
+	// The entrances are random, so some originals aren't forms, and some copies are.
+	day := p.nextDay()
+	call := func(e *consentv1.Event, at time.Duration, entrance int) *serialCall {
+		midnight := e.GetOccurredAt().AsTime().Truncate(24 * time.Hour)
+		s := statement{
+			reference: e.GetEvidence().GetReference(), daysAgo: day, sinceMidnight: at,
+			isForm: entrance == inForm, isCut: at == cut && entrance != inForm,
+		}
+		return p.through(entrance, occurred(e, midnight.Add(at)), s)
+	}
+	consent := func() *consentv1.Event { return yesOn(p.id, "forms/exact", day) }
+
+	// A stream would correct the refusal for a slow clock, which the oracle doesn't know.
+	notInStream := func() int { return []int{inForm, inForm, inWrite, inFile}[p.random.IntN(4)] }
+	refusal := call(withdrawalOn(p.id, day), exact-35*time.Second, notInStream())
+	original := call(consent(), exact, notInStream())
+	copies := []*serialCall{
+		call(consent(), cut, p.random.IntN(entrances)), call(consent(), cut, inFile),
+	}
+	if p.random.IntN(4) == 0 {
+		return [][]*serialCall{{refusal}, {original}, copies}
+	}
+	return [][]*serialCall{{refusal}, {original, copies[0]}, copies[1:][:p.random.IntN(2)]}
+}
+
+// The entrances through which an event can be written.
+const (
+	inForm = iota
+	inFile
+	inStream
+	inWrite
+	entrances
+)
+
 // throughAnyEntrance returns a call that sends the event in a write, a form, a file or a stream.
 func (p *serialPerson) throughAnyEntrance(e *consentv1.Event, s statement) *serialCall {
+	return p.through(p.random.IntN(entrances), e, s)
+}
+
+func (p *serialPerson) through(entrance int, e *consentv1.Event, s statement) *serialCall {
 	name := e.GetKind().String()
 	call := &serialCall{statements: []statement{s}}
 
-	switch entrance := p.random.IntN(4); {
-	case entrance == 0 && e.GetKind() != consentv1.EventKind_EVENT_KIND_ERASED:
+	switch {
+	case entrance == inForm && e.GetKind() != consentv1.EventKind_EVENT_KIND_ERASED:
 		call.name = name + " in a form"
 		call.send = func(ctx context.Context, r *replica) error { return sendAsForm(ctx, r, e) }
-	case entrance == 1 || entrance == 2:
-		isLive := entrance == 2
+	case entrance == inFile || entrance == inStream:
+		isLive := entrance == inStream
 		call.name = fmt.Sprintf("%s in an import, live: %t", name, isLive)
 		call.send = func(ctx context.Context, r *replica) error {
 			return sendAsRow(ctx, r, e, isLive)

@@ -367,6 +367,8 @@ func (p *syncedPerson) nextWrite(f *feeder, rulesVersion version.Rules) (events 
 		e := p.nextEvent(f.stamp, f.foldedEvents(id))
 		e.SaleDayAssumed = e.SaleDayAssumed && rulesVersion >= version.VerbatimRules
 		e.Unique = e.MayBeUnique() && rulesVersion >= version.CorrectionRules && !p.oneIn(3)
+		isConsent := e.Kind == event.Granted && e.Unique
+		e.OfForm = isConsent && rulesVersion >= version.SyncCopyRules && p.oneIn(2)
 		p.story += fmt.Sprintf("\n  id %d: %s", slices.Index(p.ids, id), eventText(&e))
 		if e.Kind == event.Linked {
 			events = append(events, linkEvents(e.OccurredAt, slices.Clone(p.ids)...)...)

@@ -13,7 +13,8 @@
 # eighth, 28c8488a the ninth, which all releases up to ff4606dd share, and 59487ebc the tenth.
 #
 # The script builds the package randomlog in each release. The first four have other import paths
-# than today's tree, and get the package of ac8d4abd. Today's randomlog must generate the same logs.
+# than today's tree, and get the package of ac8d4abd. 0.14.0 lacks later event fields, and gets the
+# package of 389142d0. Today's randomlog must generate the same logs.
 #
 # To compare more seeds:
 #
@@ -34,11 +35,11 @@ record() {
 	mkdir -p "$dir/internal/test" "$out"
 	git -C "$root" archive "$1" | tar -x -C "$dir"
 	rm -rf "$dir/internal/test/randomlog"
+	local generator=389142d0
 	if git -C "$root" merge-base --is-ancestor "$1" ac8d4abd; then
-		git -C "$root" archive ac8d4abd internal/test/randomlog | tar -x -C "$dir"
-	else
-		cp -R "$root/internal/test/randomlog" "$dir/internal/test"
+		generator=ac8d4abd
 	fi
+	git -C "$root" archive "$generator" internal/test/randomlog | tar -x -C "$dir"
 
 	go build -C "$dir" -trimpath -buildvcs=false -o record ./internal/test/randomlog/record
 	(cd "$out" && "$dir/record" "${@:2}")
