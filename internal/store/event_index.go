@@ -61,6 +61,27 @@ func isIndexed(kind event.Kind) bool {
 	return kind != event.Linked && kind != event.Used && kind != event.AttributesSet
 }
 
+// newEventIndex returns an index of the subject's history if that is loaded whole. Otherwise the
+// index is empty, and begins to read the ledger at the given time.
+func newEventIndex(s *pendingSubject, from consent.Time) *eventIndex {
+	x := &eventIndex{
+		events:     map[indexKey][]indexedEvent{},
+		from:       from,
+		until:      from,
+		lastChange: map[eventPosition]int{},
+	}
+	if !s.loaded || s.run.leftOut {
+		return x
+	}
+
+	x.from, x.until = 0, event.MaxTime+1
+	history := ofKinds(s.history, isIndexed)
+	for i := range history {
+		x.add(indexedEvent{storedEvent: &history[i]})
+	}
+	return x
+}
+
 // search returns a subject's events with a key, from the time from to just before until, in time
 // order. They include the entry's changes. The read doesn't count against the budget, so a long
 // history never blocks a linked id's consent.
@@ -69,12 +90,7 @@ func (txn *entryTxn) search(
 ) iter.Seq[indexedEvent] {
 	s := txn.subject(subject)
 	if s.index == nil {
-		s.index = &eventIndex{
-			events:     map[indexKey][]indexedEvent{},
-			from:       from,
-			until:      from,
-			lastChange: map[eventPosition]int{},
-		}
+		s.index = newEventIndex(s, from)
 	}
 
 	x := s.index

@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/consentd/consentd/internal/test/clitest"
 	"github.com/consentd/consentd/internal/test/testlong"
 )
 
@@ -62,6 +64,78 @@ func TestStepForRevivedConsents(t *testing.T) {
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("selected events mismatch (-want +got):\n%s", diff)
 	}
+}
+
+const copiesPolicy = `
+purposes:
+  ads: {bases: [consent], profiling_for_marketing: true, notice: {current: 2, min_material: 2}}
+  digest: {bases: [consent], direct_marketing: true, double_opt_in: true}
+`
+
+// copiedHistories has the events of each id in the order of their arrival. An event is "KIND TIME
+// SOURCE PERMISSION NOTICE", and all have the same reference.
+var copiedHistories = map[string]string{
+	"cut": "refused 09:14:05 settings ads 2, granted 09:14:40.25 settings ads 2, " +
+		"granted 09:14:00 crm ads 2",
+	"dated": "granted 09:14:40 settings digest 2, confirmed 09:20:00 settings digest 2, " +
+		"confirmed 00:00:00 crm digest 2",
+	"outdated": "granted 09:14:40.25 settings ads 1, granted 09:14:40 crm ads 2",
+	"harmless": "granted 09:14:40.25 settings ads 2, granted 09:14:00 crm ads 2",
+	"overtaken": "refused 09:14:05 settings ads 2, granted 09:14:40.25 crm ads 2, " +
+		"granted 09:14:00 settings ads 2",
+}
+
+// TestStepForEarlierCopies lets the last release record a sync's copies, and repairs them as the
+// changelog says. The sync then runs again.
+func TestStepForEarlierCopies(t *testing.T) {
+	testlong.SkipUnlessFull(t)
+	t.Parallel()
+	lookRuntime(t, "jq")
+
+	var events, ids strings.Builder
+	for subject, history := range copiedHistories {
+		fmt.Fprintln(&ids, subject)
+		for event := range strings.SplitSeq(history, ", ") {
+			w := strings.Fields(event)
+			fmt.Fprintf(&events, `{"subject": %q, "kind": %q, "occurred_at": "2026-12-07T%sZ", `+
+				`"scope": {"permissions": [%q]}, "evidence": {"method": "email", "source": %q, `+
+				`"reference": "forms/1", "notice_version": %s}}`+"\n",
+				subject, w[0], w[1], w[3], w[2], w[4])
+		}
+	}
+	folder, data := t.TempDir(), t.TempDir()
+	list := writeProgram(t, folder, "ids.txt", ids.String())
+	sync := []string{"import", writeProgram(t, folder, "crm.ndjson", events.String())}
+
+	old := clitest.LastRelease.Replica(t, data)
+	clitest.Must(t, old.Addr, "policy", "apply", clitest.WriteFile(t, "p.yaml", copiesPolicy))
+	clitest.Must(t, old.Addr, sync...)
+	old.Stop(t)
+
+	addr := clitest.Plain.Replica(t, data).Addr
+	wantAllowed := func(when, want string) {
+		t.Helper()
+		var got []string
+		for _, permission := range []string{"ads", "digest"} {
+			allowed := clitest.Must(t, addr, "segment", permission, "--in", list)
+			got = append(got, strings.Fields(allowed)...)
+		}
+		if slices.Sort(got); strings.Join(got, " ") != want {
+			t.Errorf("allowed ids %s = %q, want %s", when, got, want)
+		}
+	}
+	wantAllowed("before the repair", "harmless outdated")
+
+	steps := pageBlocks(t, "CHANGELOG.md", "copies.ndjson")[0]
+	script := "set -eo pipefail\n" + strings.Replace(steps, "--dry-run", "--yes", 1) +
+		"! grep harmless copies.ndjson"
+	if out, err := runScript(t, folder, script, "CONSENTD_ADDR="+addr); err != nil {
+		t.Fatalf("the changelog's commands failed: %v\n%s", err, out)
+	}
+	wantAllowed("after the repair", "cut dated harmless")
+
+	clitest.Must(t, addr, sync...)
+	wantAllowed("after the next sync", "cut dated harmless")
 }
 
 // historyLine returns an event as subject history --ids prints it.
