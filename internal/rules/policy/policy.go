@@ -52,9 +52,8 @@ type Policy struct {
 	// declaredTogether holds the pairs of permissions that coexisted in an earlier version (see
 	// pairsOfPermissions).
 	declaredTogether map[[2]string]bool
-	// declaredUntil has the time at which the last earlier version with each permission was
-	// replaced (see ReplacingAt).
-	declaredUntil map[string]consent.Time
+	// lastDeclared describes the last earlier version with each permission (see ReplacingAt).
+	lastDeclared map[string]Retirement
 	// successors maps each renamed permission to its replacements (see SameAddress).
 	successors map[event.NameID][]ScopeID
 }
