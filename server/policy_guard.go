@@ -96,7 +96,7 @@ func (g *PolicyGuard) reset(ctx context.Context, tenant *policy.Tenant) error {
 		return nil
 	}
 
-	history, err := g.versionsBefore(ctx, current.Version)
+	history, err := versionsBefore(ctx, g.State, g.Put.Tenant, current.Version)
 	if err != nil {
 		return err
 	}
@@ -107,11 +107,18 @@ func (g *PolicyGuard) reset(ctx context.Context, tenant *policy.Tenant) error {
 	return err
 }
 
-// versionsBefore returns the tenant's policies before a version.
-func (g *PolicyGuard) versionsBefore(ctx context.Context, end int64) (impact.History, error) {
+// policyReader reads a version of a tenant's policy.
+type policyReader interface {
+	Policy(ctx context.Context, tenant string, version int64) (backend.PolicyVersion, error)
+}
+
+// versionsBefore returns a tenant's policies before a version.
+func versionsBefore(
+	ctx context.Context, from policyReader, tenant string, end int64,
+) (impact.History, error) {
 	var history impact.History
 	for version := int64(1); version < end; version++ {
-		stored, err := g.State.Policy(ctx, g.Put.Tenant, version)
+		stored, err := from.Policy(ctx, tenant, version)
 		if errors.Is(err, consent.ErrUnknownVersion) {
 			continue
 		}

@@ -49,11 +49,14 @@ func (s *recordService) verifyChoices(
 	var texts []string
 	for i, ev := range slices.Backward(events) { // the consents first, because the list is limited
 		name := strings.ToLower(ev.GetScope().GetPermissions()[0])
+		_, isRetired := form.policy.Retirement(name)
 
 		var found *ineffectiveChoice
 		switch {
 		case ev.GetKind() == consentv1.EventKind_EVENT_KIND_REFUSED:
 			found = form.verifyOptOut(uint32(i), name)
+		case isRetired:
+			// The consent precedes the permission's removal, and no check can ask for it anymore.
 		case form.awaitsConfirmation(uint32(i), name):
 			outcome.AwaitingConfirmation = slices.Insert(outcome.AwaitingConfirmation, 0, name)
 		default:
@@ -112,7 +115,7 @@ func (s *recordService) readWrittenForm(
 	}, nil
 }
 
-// decide returns the answer to a plain check. p is nil if the policy has just lost the permission.
+// decide returns the answer to a plain check. p is nil if the tenant has just been replaced.
 func (f *writtenForm) decide(p *policy.Permission) consent.Decision {
 	if p == nil {
 		return consent.Decision{}

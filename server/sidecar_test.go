@@ -94,6 +94,7 @@ func TestThroughASidecar(t *testing.T) {
 		"HiddenDeviceIsSkipped":              TestHiddenDeviceIsSkipped,
 		"ResponsesIncludeStalenessBound":     TestResponsesIncludeStalenessBound,
 		"RecordSignal":                       TestRecordSignal,
+		"FormWithARetiredPermission":         TestFormWithARetiredPermission,
 		"RecordSignalWaits":                  TestRecordSignalWaits,
 		"DeniedBy":                           TestDeniedBy,
 		"BatchSimilarGoods":                  TestBatchSimilarGoods,

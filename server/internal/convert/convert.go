@@ -5,8 +5,8 @@
 // a person's id in the wrong field.
 //
 // The rules for events are asymmetric. An event that may allow something is rejected if the policy
-// doesn't declare its permission. A blocking event is accepted with any permission and any time,
-// because a rejected opt-out may be lost.
+// doesn't declare its permission, unless it precedes that permission's removal. A blocking event is
+// accepted with any permission and any time, because a rejected opt-out may be lost.
 package convert
 
 import (
