@@ -215,6 +215,22 @@ func TestConfirmationOfARetiredPermissionNeedsItsMethod(t *testing.T) {
 	wantViolation(t, err, "events[0].evidence.method")
 }
 
+func TestUsesOfARetiredPermission(t *testing.T) {
+	r := newRetiringRig(t, "raffle stats", "stats")
+	uses := &consentv1.RecordUsesRequest{
+		Permission: "raffle/email",
+		Subjects:   &consentv1.SubjectList{Ids: []string{anna}},
+		UsedAt:     ago(time.Hour),
+	}
+	must[*consentv1.RecordUsesResponse](t)(r.records.RecordUses(background(t), uses))
+
+	for _, usedAt := range []*timestamppb.Timestamp{nil, ago(0)} {
+		uses.UsedAt = usedAt
+		_, err := r.records.RecordUses(background(t), uses)
+		wantError(t, err, codes.NotFound, "UNKNOWN_PERMISSION")
+	}
+}
+
 func TestOptOutFromARetiredPermission(t *testing.T) {
 	tests := []struct {
 		name     string
