@@ -38,6 +38,33 @@ func (c *Context) Permissions(ctx context.Context, version int64) ([]string, err
 	return pol.GetPermissions(), err
 }
 
+// WithRetired returns the tenant's policy with the permissions that only its earlier versions
+// declare: see policy.Policy.WithRetired. It omits the versions that it can't read, so that their
+// permissions remain unknown.
+func (c *Context) WithRetired(ctx context.Context, pol *policy.Policy) *policy.Policy {
+	_ = c.Call(ExtraCall(ctx), func(ctx context.Context, server *Connection) error {
+		request := &consentv1.GetPolicyRequest{Tenant: c.NamedTenant()}
+		newest, err := server.Policies.GetPolicy(ctx, request)
+		if err != nil {
+			return err
+		}
+
+		for version := newest.GetPolicy().GetVersion() - 1; version > 0; version-- {
+			request.Version = version
+			reply, err := server.Policies.GetPolicy(ctx, request)
+			if err != nil {
+				return err
+			}
+			document := []byte(reply.GetPolicy().GetDocument())
+			if older, err := rules.ParsePolicy(document); err == nil {
+				pol = pol.WithRetired(older)
+			}
+		}
+		return nil
+	})
+	return pol
+}
+
 // CheckDeclared returns client.ErrUnknownPermission, with a suggestion, for the first name that the
 // policy doesn't define. It also fails if the policy can't be read.
 func (c *Context) CheckDeclared(ctx context.Context, names ...string) error {

@@ -116,8 +116,8 @@ func (f *listFlags) spoolStdin(c *cli.Context, paths []string) (io.Closer, error
 	return spool, nil
 }
 
-// loadPolicy checks that the tenant's policy has the list's permission, and adds the policy to the
-// options. It returns false only if the tenant is known to have no policy.
+// loadPolicy checks that the tenant's policy has or had the list's permission, and adds the policy
+// to the options. It returns false only if the tenant is known to have no policy.
 func (f *listFlags) loadPolicy(ctx context.Context, c *cli.Context) (hasPolicy bool, err error) {
 	if f.options.Permission == "" {
 		return true, nil
@@ -127,6 +127,8 @@ func (f *listFlags) loadPolicy(ctx context.Context, c *cli.Context) (hasPolicy b
 	switch err := c.CheckDeclared(cli.ExtraCall(ctx), f.options.Permission); {
 	case status.Code(err) == codes.NotFound && !errors.Is(err, client.ErrUnknownPermission):
 		hasPolicy = false
+	case errors.Is(err, client.ErrUnknownPermission) && f.loadRetired(ctx, c):
+		return true, nil
 	case err != nil && !cli.IsDenied(err):
 		// Missing read access to the policy isn't fatal: the row results reveal a wrong permission.
 		return false, err
@@ -137,6 +139,22 @@ func (f *listFlags) loadPolicy(ctx context.Context, c *cli.Context) (hasPolicy b
 		f.options.Policy, _ = rules.ParsePolicy([]byte(policy.GetDocument()))
 	}
 	return hasPolicy, nil
+}
+
+// loadRetired adds the policy with its retired permissions to the options, and reports whether the
+// list's permission is among them. The server then decides about each row.
+func (f *listFlags) loadRetired(ctx context.Context, c *cli.Context) bool {
+	stored, err := c.Policy(cli.ExtraCall(ctx), 0)
+	if err != nil {
+		return false
+	}
+	current, err := rules.ParsePolicy([]byte(stored.GetDocument()))
+	if err != nil {
+		return false
+	}
+
+	f.options.Policy = c.WithRetired(ctx, current)
+	return f.options.Policy.Permission(f.options.Permission) != nil
 }
 
 // mixesPurposes reports whether a list contains rows for purposes other than the one being
