@@ -56,7 +56,7 @@ func doubtAbout(cell string, format cellReader, pol *policy.Policy) *problem {
 		return &problem{what: "a backslash in the id may be an escape", remedy: exportUnescaped}
 	}
 	isForPhones := func(p policy.Permission) bool { return p.Kind.ReachesPhones() }
-	mayBePhone := idcell.HasPhoneDigits(cell) && slices.ContainsFunc(pol.Permissions, isForPhones)
+	mayBePhone := idcell.HasPhoneDigits(cell) && slices.ContainsFunc(pol.Declared(), isForPhones)
 	if text := idcell.IDProblem(cell, mayBePhone); text != "" {
 		return &problem{remedy: "the id " + text}
 	}

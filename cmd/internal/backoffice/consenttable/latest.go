@@ -48,7 +48,9 @@ func (t *Table) EachLatest(
 		if err != nil {
 			return err
 		}
-		for permission, batch := range batches {
+
+		// No check can ask for a retired permission.
+		for permission, batch := range batches[:len(t.policy.Declared())] {
 			if len(batch) == 0 {
 				continue
 			}

@@ -162,7 +162,7 @@ func unknownPermission(pol *policy.Policy, name string, remedy func(string) stri
 		return nil
 	}
 	return fmt.Errorf("unknown permission %q: use %s. The policy has: %s", name,
-		remedy(suggestPermission(pol, name)), strings.Join(permissionNames(pol), ", "))
+		remedy(suggestPermission(pol, name)), strings.Join(permissionNames(pol.Declared()), ", "))
 }
 
 // CheckPermissions returns an error if the layout names a permission that the policy lacks.
@@ -205,10 +205,10 @@ func (l *Layout) permissionOf(column AnswerColumn) string {
 	return column.Name
 }
 
-func permissionNames(pol *policy.Policy) []string {
-	names := make([]string, len(pol.Permissions))
-	for i := range pol.Permissions {
-		names[i] = pol.Permissions[i].Name
+func permissionNames(permissions []policy.Permission) []string {
+	names := make([]string, len(permissions))
+	for i := range permissions {
+		names[i] = permissions[i].Name
 	}
 	return names
 }
@@ -216,12 +216,12 @@ func permissionNames(pol *policy.Policy) []string {
 // suggestPermission returns the closest matching permission, or a placeholder, for use in error
 // messages.
 func suggestPermission(pol *policy.Policy, name string) string {
-	for i := range pol.Permissions {
+	for i := range pol.Declared() {
 		if p := &pol.Permissions[i]; strings.EqualFold(p.Purpose, name) {
 			return p.Name
 		}
 	}
-	if nearest := suggest.Nearest(name, permissionNames(pol)); nearest != "" {
+	if nearest := suggest.Nearest(name, permissionNames(pol.Declared())); nearest != "" {
 		return nearest
 	}
 	return "PERMISSION"

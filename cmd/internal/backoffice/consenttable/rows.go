@@ -85,7 +85,7 @@ func newRowParser(l *Layout, pol *policy.Policy) *rowParser {
 	p.expiresAt = p.addColumn(l.ExpiresAt, "--expires-at")
 	p.proof = p.addColumn(l.ProofColumn, "--proof-column")
 
-	for i, name := range permissionNames(pol) {
+	for i, name := range permissionNames(pol.Permissions) {
 		p.purposes[name] = []int{i}
 	}
 	for value, names := range l.Purposes {
@@ -106,7 +106,7 @@ func (p *rowParser) addColumn(name, flag string) (index int) {
 // lookUp returns the indexes of permissions in the policy.
 func (p *rowParser) lookUp(names ...string) (permissions []int) {
 	for _, name := range names {
-		if index := slices.Index(permissionNames(p.policy), name); index >= 0 {
+		if index := slices.Index(permissionNames(p.policy.Permissions), name); index >= 0 {
 			permissions = addAll(permissions, index)
 		}
 	}

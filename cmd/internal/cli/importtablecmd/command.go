@@ -115,7 +115,7 @@ func importTable(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) e
 	if err := c.Print(&j.out, j.out.table); err != nil {
 		return err
 	}
-	return errors.Join(j.stillRetracted(), j.doubtfulIDs())
+	return errors.Join(j.stillRetracted(), j.doubtfulIDs(), j.uncoveredOptOuts())
 }
 
 // openJob checks the flags against the policy, and reads the table.
@@ -144,6 +144,7 @@ func openJob(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) (_ *j
 	if err != nil {
 		return nil, err
 	}
+	pol = c.WithRetired(ctx, pol)
 	if err := layout.CheckPermissions(pol); err != nil {
 		return nil, cli.UsageErrorf("%w", err)
 	}

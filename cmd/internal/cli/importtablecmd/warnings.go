@@ -2,6 +2,7 @@ package importtablecmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -60,6 +61,21 @@ func (j *job) stillRetracted() error {
 	return fmt.Errorf("the other rows were written, but the opt-out in %s stays retracted: run "+
 		"the command in its warning, or remove the row from the export",
 		wording.CountOf(len(j.retracted), "row"))
+}
+
+// uncoveredOptOuts returns an error if opt-outs from a retired permission miss its successor.
+func (j *job) uncoveredOptOuts() error {
+	var errs []error
+	for _, name := range cli.ByCount(j.uncovered) {
+		rows := wording.CountOf(j.uncovered[name], "row")
+		errs = append(errs, fmt.Errorf("the table was written, but the policy no longer declares "+
+			"%q, and the opt-out in %s may be meant for a permission that replaces it: import "+
+			"the opt-outs for that permission too", name, rows))
+	}
+	if len(errs) == 0 {
+		return nil
+	}
+	return &cli.ExitError{Code: cli.ExitUncovered, Err: errors.Join(errs...)}
 }
 
 // warnExpired warns about the people whose latest answer is an expired consent.
