@@ -59,7 +59,7 @@ const OtherClusterKey = "other_cluster"
 const (
 	// RevisionKey has the revision that includes them.
 	RevisionKey = "revision"
-	// OptOutsRecordedKey is set if no blocking event of the write is left out.
+	// OptOutsRecordedKey is set if the write has lost no opt-out: see event.LossOf.
 	OptOutsRecordedKey = "opt_outs_recorded"
 )
 
