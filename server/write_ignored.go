@@ -7,11 +7,11 @@ import (
 
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/backend"
+	"github.com/consentd/consentd/internal/api/protoevent"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/event"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/convert"
-	"github.com/consentd/consentd/server/internal/optoutcount"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 )
 
@@ -151,7 +151,7 @@ func (s *recordService) checkConfirmations(
 	switch {
 	case !bad.HasViolations():
 		return nil
-	case r.GetValidateOnly() || !slices.ContainsFunc(r.GetEvents(), optoutcount.MayBlock):
+	case r.GetValidateOnly() || !slices.ContainsFunc(r.GetEvents(), protoevent.LosesOptOut):
 		return &bad
 	default:
 		return optOutsKept(&bad, nil, r.GetEvents(), written)

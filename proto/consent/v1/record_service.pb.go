@@ -396,7 +396,8 @@ type WriteEventsResponse struct {
 	RequestId string `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Up to 100 distinct names from the events that no policy declares. Check their spelling, because
 	// such events may have no effect: after a withdrawal from a misspelled permission, the intended
-	// one can remain allowed. Also returned for retries and with validate_only.
+	// one can remain allowed. If an opt-out's id is a placeholder, such as "undefined", the first
+	// entry has the kind "id". Also returned for retries and with validate_only.
 	Uncovered []*UncoveredName `protobuf:"bytes,5,rep,name=uncovered,proto3" json:"uncovered,omitempty"`
 	// Up to 100 consents that still apply because they are newer than an opt-out in this write. If
 	// the person actually opted out after such a consent, write the opt-out again without
@@ -1298,14 +1299,16 @@ func (x *StillRetracted) GetOccurredAt() *timestamppb.Timestamp {
 // still applies.
 type UncoveredName struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "tenant", "permission", "purpose" or "channel". If the tenant has no policy, only the tenant is
-	// reported.
+	// "tenant", "permission", "purpose" or "channel". If the tenant has no policy, the other three
+	// aren't reported. "id" means that a blocking event, blocking attribute or birth date has a
+	// placeholder id, and so applies to nobody. Its name is "subject".
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// For an import: the numbers of the rows that contain the name.
 	Rows []uint64 `protobuf:"varint,3,rep,packed,name=rows,proto3" json:"rows,omitempty"`
 	// The cause and the remedy, to show to a developer instead of the name. It is set for a tenant,
-	// and for a name that may be a person's id, because the subject looks like a permission.
+	// for an id, and for a name that may be a person's id, because the subject looks like a
+	// permission.
 	Message       string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2168,7 +2171,8 @@ type ImportEventsResponse struct {
 	// resume after this row on a new stream. Sending a row twice has no effect.
 	AcknowledgedRow uint64 `protobuf:"varint,2,opt,name=acknowledged_row,json=acknowledgedRow,proto3" json:"acknowledged_row,omitempty"`
 	Revision        string `protobuf:"bytes,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	// The names in these rows that no policy declares, as in WriteEventsResponse.
+	// The names in these rows that no policy declares, as in WriteEventsResponse. Placeholder ids
+	// aren't listed.
 	Uncovered []*UncoveredName `protobuf:"bytes,4,rep,name=uncovered,proto3" json:"uncovered,omitempty"`
 	// The import's number, for UndoImport. 0 if the import can't be undone: with validate_only, on a
 	// nearly full disk, or during a restore.

@@ -67,7 +67,8 @@ type RecordServiceClient interface {
 	// objection to each permission that honors them: see the policy key `gpc`.
 	//
 	// The call fails if the policy can't use any of the signals. A replayed consent adds no log
-	// entry. A repeated opt-out does, so that it overrides a consent that arrives late.
+	// entry. A repeated opt-out does, so that it overrides a consent that arrives late. An opt-out
+	// under a placeholder id, such as "undefined", is recorded, and then fails with UNCOVERED.
 	RecordSignal(ctx context.Context, in *RecordSignalRequest, opts ...grpc.CallOption) (*RecordSignalResponse, error)
 	// ImportEvents writes any number of independent rows. An invalid row is reported, and the import
 	// continues.
@@ -244,7 +245,8 @@ type RecordServiceServer interface {
 	// objection to each permission that honors them: see the policy key `gpc`.
 	//
 	// The call fails if the policy can't use any of the signals. A replayed consent adds no log
-	// entry. A repeated opt-out does, so that it overrides a consent that arrives late.
+	// entry. A repeated opt-out does, so that it overrides a consent that arrives late. An opt-out
+	// under a placeholder id, such as "undefined", is recorded, and then fails with UNCOVERED.
 	RecordSignal(context.Context, *RecordSignalRequest) (*RecordSignalResponse, error)
 	// ImportEvents writes any number of independent rows. An invalid row is reported, and the import
 	// continues.

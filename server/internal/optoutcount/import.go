@@ -4,6 +4,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/consentd/consentd/internal/api/apierrors"
+	"github.com/consentd/consentd/internal/api/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/consentd/consentd/server/internal/rpcerror"
 	"google.golang.org/grpc"
@@ -67,10 +69,10 @@ func (s *Import) SendMsg(message any) error {
 	for i := range min(len(rows), len(results)) {
 		events := rows[i].GetEvents()
 		switch failure := results[i].GetStatus(); {
-		case failure == nil:
+		case apierrors.HasOptOutsRecorded(failure):
 			kind := uncoveredIn(events, response.GetUncovered())
 			s.counter.addUncovered(s.Context(), importMethod, kind)
-		case slices.ContainsFunc(events, MayBlock):
+		case slices.ContainsFunc(events, protoevent.LosesOptOut):
 			s.counter.add(s.Context(), importMethod, rpcerror.Label(status.FromProto(failure)), "")
 		}
 	}
