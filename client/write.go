@@ -67,6 +67,8 @@ func (e *WriteError) Unwrap() []error {
 //
 //   - EFFECT_UNCOVERED means that the event applies to no permission, for example because of a
 //     typo. The Uncovered field lists the names.
+//   - Uncovered has an entry of the kind "id" if an opt-out's id is a placeholder, such as
+//     "undefined". That opt-out applies to nobody.
 //   - LaterConsents lists consents that are newer than the opt-out, and so remain valid. If the
 //     person actually opted out after them, write the opt-out again without OccurredAt.
 //   - StillRetracted identifies opt-outs that have no effect, because they equal a retracted event.
@@ -219,7 +221,7 @@ func (c *Client) erase(ctx context.Context, occurredAt *timestamppb.Timestamp, i
 	if err != nil || len(reply.GetUncovered()) == 0 {
 		return err
 	}
-	return uncoveredError(reply) // the tenant has no policy
+	return uncoveredError(reply) // the tenant has no policy, or an id is a placeholder
 }
 
 // missingProof returns the first required field that the proof lacks, or "".
@@ -270,7 +272,7 @@ func uncoveredError(reply *consentv1.WriteEventsResponse) error {
 func uncoveredText(reply *consentv1.WriteEventsResponse) string {
 	var names []string
 	for _, n := range reply.GetUncovered() {
-		if n.GetMessage() != "" { // the tenant has no policy, or the name may be a person's id
+		if n.GetMessage() != "" { // the cause isn't a misspelled name
 			return n.GetMessage()
 		}
 		names = append(names, strconv.Quote(n.GetName()))
@@ -284,7 +286,8 @@ func uncoveredText(reply *consentv1.WriteEventsResponse) string {
 // stored. Global Privacy Control and "do not sell" are recorded as an objection to each permission
 // that sets "gpc: objection". The tenant, request id, retries and errors are as in Write. It
 // returns consent.ErrUpgrade if an outdated replica recorded the TC string, but dropped the
-// objection.
+// objection. An opt-out under a placeholder id, such as "undefined", is recorded, and then fails
+// with the reason UNCOVERED.
 func (c *Client) RecordSignal(
 	ctx context.Context, r *consentv1.RecordSignalRequest,
 ) (*consentv1.RecordSignalResponse, error) {

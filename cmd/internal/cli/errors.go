@@ -21,7 +21,7 @@ const (
 	ExitDenied = 3 // check: at least one DENY; import-table, policy test: an unexpected answer
 
 	// ExitUncovered means that the write succeeded, but a blocking event (with --strict, any event)
-	// uses a name that the policy doesn't define.
+	// uses a name that the policy doesn't define, or has a placeholder id.
 	ExitUncovered = 4
 
 	ExitThreshold   = 99  // bench: a threshold isn't met, or a metric regressed

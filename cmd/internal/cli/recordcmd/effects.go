@@ -221,6 +221,7 @@ const (
 	kindTenant  = "tenant"
 	kindPurpose = "purpose"
 	kindChannel = "channel"
+	kindID      = "id" // a placeholder
 )
 
 // uncoveredName is a name in an event that no policy covers, so it changes no decision.
@@ -230,6 +231,9 @@ type uncoveredName struct {
 
 	message string // the server's text, if it has one
 }
+
+// isID reports whether the entry stands for a placeholder id instead of a name.
+func (n uncoveredName) isID() bool { return n.Kind == kindID }
 
 // warnUncovered prints a warning and a suggestion for each unknown name. The event is still
 // written, because a blocking event takes effect once a policy defines the name.

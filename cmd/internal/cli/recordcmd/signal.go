@@ -2,6 +2,7 @@ package recordcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/api/checkcore"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/rules"
@@ -150,10 +152,14 @@ func sendSignal(
 		reply, err = server.RecordSignal(ctx, request)
 		return err
 	})
-	if err != nil {
+	switch {
+	case errors.Is(err, apierrors.ErrUncovered): // the id is a placeholder
+		return nil, &cli.ExitError{Code: cli.ExitUncovered, Err: err}
+	case err != nil:
 		return nil, withSubject(c, err, request.GetSubject())
+	default:
+		return reply, nil
 	}
-	return reply, nil
 }
 
 // recordSignal records the choices in a consent string, and prints the result.

@@ -15,7 +15,6 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli"
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
 	"github.com/consentd/consentd/consent"
-	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/api/answerdiff"
 	"github.com/consentd/consentd/internal/rules"
 	"github.com/consentd/consentd/internal/rules/impact"
@@ -182,14 +181,10 @@ func reportWrite(ctx context.Context, c *cli.Context, w *recordWrite) error {
 		return err
 	}
 
-	if slices.ContainsFunc(w.events, appliesToNobody) {
-		c.Messagef("consentd: the id is a placeholder, probably from an unset variable, so this " +
-			"opt-out applies to nobody: record it again with the person's id")
-		return cli.SilentExit(cli.ExitUncovered)
-	}
 	isStillRetracted := len(w.reply.GetStillRetracted()) > 0
 	missesPolicy := w.isUncovered() && (denies || w.flags.strict)
-	if isStillRetracted || missesPolicy {
+	missesPerson := slices.ContainsFunc(out.Uncovered, uncoveredName.isID)
+	if isStillRetracted || missesPolicy || missesPerson {
 		return cli.SilentExit(cli.ExitUncovered)
 	}
 
@@ -201,11 +196,6 @@ func reportWrite(ctx context.Context, c *cli.Context, w *recordWrite) error {
 	return nil
 }
 
-// appliesToNobody reports whether an event is an opt-out under a placeholder id.
-func appliesToNobody(e *consentv1.Event) bool {
-	return timeflag.IsDenial(e) && subjectid.IsUnset(e.GetSubject())
-}
-
 // dryRunCell returns the end of a line that shows an effect. A dry run adds a last column, which
 // leaves the other columns in place for scripts.
 func dryRunCell(dryRun bool) string {
@@ -215,11 +205,12 @@ func dryRunCell(dryRun bool) string {
 	return ""
 }
 
-// uncoveredNames returns the user-supplied names that the policy doesn't define.
+// uncoveredNames returns the user-supplied names that the policy doesn't define, and the entry for
+// a placeholder id.
 func (w *recordWrite) uncoveredNames() (names []uncoveredName) {
 	for _, name := range w.reply.GetUncovered() {
-		// With --consents-only, the user supplied no permission names, so report only the tenant.
-		if !w.flags.consentsOnly || name.GetKind() == kindTenant {
+		// With --consents-only, the user supplied only the tenant and the id.
+		if !w.flags.consentsOnly || name.GetKind() == kindTenant || name.GetKind() == kindID {
 			names = append(names, uncoveredName{name.GetKind(), name.GetName(), name.GetMessage()})
 		}
 	}
