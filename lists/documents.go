@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/consentd/consentd/internal/api/protoevent"
 	"github.com/consentd/consentd/internal/api/strictjson"
 	"github.com/consentd/consentd/internal/lib/dates"
 	"github.com/consentd/consentd/internal/table/idcell"
@@ -79,9 +80,7 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 		row.Err = e.file.options.applyDefaults(event)
 	}
 	if row.Err != nil {
-		// Flag the rejected row if it held a blocking event. An event without a kind may have been
-		// one.
-		row.LostOptOut = event.GetKind() == 0 || isDenial(event)
+		row.LostOptOut = protoevent.LosesOptOut(event)
 		return true
 	}
 
@@ -218,7 +217,7 @@ func (r *heldRow) rejectOverrides() (err error) {
 	}
 
 	// Reject the event, except for any attributes that restrict permissions.
-	event.Attributes = restrictingFacts(event.GetAttributes())
+	event.Attributes = restrictingFacts(event)
 	if event.Attributes != nil {
 		r.LeftOut = errHeld
 	} else {
@@ -256,25 +255,14 @@ func mayOverride(event *consentv1.Event, denied *consentv1.Scope) bool {
 
 // restrictingFacts strips the attributes that grant permissions, and returns the rest, or nil if
 // none remain.
-func restrictingFacts(a *consentv1.Attributes) *consentv1.Attributes {
-	if a == nil {
+func restrictingFacts(event *consentv1.Event) *consentv1.Attributes {
+	all := event.GetAttributes()
+	if all == nil {
 		return nil
 	}
-	no := func(answer *bool) *bool {
-		if answer == nil || *answer {
-			return nil
-		}
-		return answer
-	}
-	rest := &consentv1.Attributes{
-		BirthDate:          a.BirthDate,
-		Country:            a.Country,
-		GuardianAuthorised: no(a.GuardianAuthorised),
-		AddressFromSale:    no(a.AddressFromSale),
-		OptOutNoticeGiven:  no(a.OptOutNoticeGiven),
-		ContractActive:     no(a.ContractActive),
-		Business:           no(a.Business),
-	}
+
+	rest := cmp.Or(protoevent.BlockingPart(event).GetAttributes(), new(consentv1.Attributes))
+	rest.BirthDate, rest.Country = all.BirthDate, all.Country
 	if proto.Size(rest) == 0 {
 		return nil
 	}

@@ -235,5 +235,8 @@ func parseAttribute(value string, parse func(string) (string, error)) (*string, 
 		return new("none"), nil
 	}
 	parsed, err := parse(value)
-	return &parsed, err
+	if err != nil {
+		return nil, err
+	}
+	return &parsed, nil
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 
+	"github.com/consentd/consentd/internal/api/protoevent"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 )
 
@@ -63,12 +64,15 @@ func (o eventOutline) isEvent() bool {
 }
 
 // rejectEvent rejects a row whose event can't be parsed. The row counts as a lost opt-out unless it
-// is valid JSON with a non-blocking kind. Invalid JSON may be a truncated line joined to an
+// is valid JSON whose kind rules that out. Invalid JSON may be a truncated line joined to an
 // opt-out.
 func (r *Row) rejectEvent(text []byte, why error) {
 	kind := outlineEvent(text).kind
 	r.Err = why
-	r.LostOptOut = kind == 0 || isDenialKind(kind) || !json.Valid(text)
+
+	hasUnreadAttributes := kind == consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET
+	r.LostOptOut = hasUnreadAttributes || !json.Valid(text) ||
+		protoevent.LosesOptOut(&consentv1.Event{Kind: kind})
 }
 
 // maxSampledEvents is the number of JSON values that holdsEvents inspects.

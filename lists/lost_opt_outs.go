@@ -4,6 +4,8 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/consentd/consentd/consent/subjectid"
+	"github.com/consentd/consentd/internal/api/protoevent"
 	"github.com/consentd/consentd/internal/table/rowerr"
 )
 
@@ -30,6 +32,17 @@ func (f *file) hidesOptOut(r *Row) bool {
 	return true
 }
 
+// reportPlaceholder marks the opt-out of a placeholder id as lost. The id column has already
+// rejected most placeholders, but it accepts every valid address, even undefined@example.com.
+func (r *Row) reportPlaceholder() {
+	if r.LostOptOut || r.Err != nil || !subjectid.IsUnset(r.Subject) {
+		return
+	}
+	if at := slices.IndexFunc(r.Events, protoevent.AppliesToNobody); at >= 0 {
+		r.LeftOut, r.LostOptOut = CheckOptOut(r.Events[at]), true
+	}
+}
+
 // excludesOptOuts reports whether the file is a Mailchimp export of subscribers only. Mailchimp
 // exports unsubscribed contacts to separate files.
 func (f *file) excludesOptOuts() bool {
@@ -52,6 +65,6 @@ func (l *mappedLayout) hasOptOut(cells []string) bool {
 	b := &eventBuilder{options: l.options}
 	_ = l.addEvents(b, cells) // blocking events are added despite an error
 	state := l.consent.read(cells)
-	return slices.ContainsFunc(b.events, isDenial) || state.status.isDenial() ||
-		len(state.elsewhere) > 0
+	return slices.ContainsFunc(b.events, protoevent.LosesOptOut) || b.hidesOptOut ||
+		state.status.isDenial() || len(state.elsewhere) > 0
 }

@@ -44,22 +44,22 @@ type Row struct {
 	Fields []string
 	// Err is the reason why the row was rejected, or nil. It wraps a *RowError.
 	Err error
-	// LeftOut is set if the row is partly invalid, and Events contains only its opt-outs. It gives
-	// the reason, and wraps a *RowError.
+	// LeftOut is set if the row is partly invalid, and Events contains only its blocking parts. It
+	// gives the reason, and wraps a *RowError.
 	LeftOut error
 	// OtherChannels lists the channels that the row opts out of, other than the channel of
 	// Options.Permission. Each has one event, which may cover several channels of that kind: see
 	// OtherChannel.
 	OtherChannels []string
 	// Undecided is set if the invalid part of a row may contain an opt-out from Options.Permission,
-	// and the valid part yields events only for other channels. The person must not be treated as
-	// allowed.
+	// and the valid part yields only attributes, or events for other channels. The person must not
+	// be treated as allowed.
 	Undecided bool
 	// MissedPhone is set if an opt-out also applies to a phone number in the row that can't be
 	// parsed. It gives the reason, and wraps a *RowError.
 	MissedPhone error
 	// LostOptOut is set if the row has, or may have, an opt-out that is missing from Events or has
-	// a mangled id. Err or LeftOut gives the reason.
+	// a mangled id. A birth date and a link count as opt-outs. Err or LeftOut gives the reason.
 	LostOptOut bool
 
 	// Repeats are the events in Events that Reader.EndOwnConsents has added.
@@ -333,7 +333,7 @@ func (r *Reader) completeRow(row *Row, f *file) {
 		row.endOwnConsent(f.options.now())
 	}
 	if len(r.unread) > 0 {
-		row.Events = onlyDenials(row.Events) // the unread file may withdraw any consent
+		row.KeepBlockingParts() // the unread file may withdraw any consent
 	}
 	if isIgnored {
 		row.Ignored = row.Events

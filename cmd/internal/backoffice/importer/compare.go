@@ -154,7 +154,7 @@ func (c *comparison) add(person string, events []*consentv1.Event) {
 // dropRetracted removes the blocking events that an import leaves retracted from the batch. The dry
 // run of a write would apply them.
 func (c *comparison) dropRetracted(ctx context.Context) error {
-	if !slices.ContainsFunc(c.events, isBlocking) {
+	if !slices.ContainsFunc(c.events, isDenial) {
 		return nil
 	}
 
@@ -162,7 +162,7 @@ func (c *comparison) dropRetracted(ctx context.Context) error {
 	rows := func(yield func(*consentv1.ImportRow, error) bool) {
 		for i, event := range sent {
 			row := &consentv1.ImportRow{Row: uint64(i + 1), Events: sent[i : i+1]}
-			if isBlocking(event) && !yield(row, nil) {
+			if isDenial(event) && !yield(row, nil) {
 				return
 			}
 		}

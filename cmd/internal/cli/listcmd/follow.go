@@ -18,8 +18,10 @@ import (
 	"github.com/consentd/consentd/cmd/internal/cli/timeflag"
 	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/apierrors"
+	"github.com/consentd/consentd/internal/api/protoevent"
 	"github.com/consentd/consentd/internal/lib/textfile"
 	"github.com/consentd/consentd/internal/lib/wording"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/lists"
 	consentv1 "github.com/consentd/consentd/proto/consent/v1"
 	"github.com/spf13/cobra"
@@ -251,7 +253,7 @@ func (f *follower) add(line streamLine) {
 		f.reportLost(line.name(), line.err.Error(), 1)
 		line.settled = true
 		f.leftOut++
-	case line.err != nil && onlyAllows(line.event):
+	case line.err != nil && protoevent.LossOf(line.event) == event.LosesNothing:
 		f.leaveOut(&line, fmt.Sprintf("%v (%s)", line.err, rowReason(line.err)))
 	}
 	isPositionAlone := line.event == nil && line.err == nil
@@ -341,8 +343,8 @@ func (f *follower) shrinkBacklog() error {
 	// resent after it.
 	probe := people.EventOf(f.open[0].event)
 	kept := slices.DeleteFunc(f.open[1:], func(line streamLine) bool {
-		event := people.EventOf(line.event)
-		if line.isUrgent || line.isUnreadable() || event.MayFollowInStream(&probe) {
+		ev := people.EventOf(line.event)
+		if line.isUrgent || line.isUnreadable() || ev.MayFollowInStream(&probe) {
 			return false
 		}
 		if line.settled {
@@ -545,7 +547,7 @@ func (f *follower) settle(line *streamLine, result *consentv1.ImportRowResult) {
 		f.number = 0
 	default:
 		// A retry wouldn't help. A consent is skipped, and any other event stops the stream.
-		if onlyAllows(line.event) {
+		if apierrors.IsIgnoredRow(refused) || protoevent.LossOf(line.event) == event.LosesNothing {
 			f.leaveOut(line, cli.StatusText(refused))
 		} else {
 			line.err = errors.New(cli.StatusText(refused))

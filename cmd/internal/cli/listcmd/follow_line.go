@@ -218,13 +218,3 @@ func positionText(value json.RawMessage) (string, error) {
 	}
 	return text, nil
 }
-
-// onlyAllows reports whether an event can only grant permissions, so that skipping it fails closed.
-func onlyAllows(ev *consentv1.Event) bool {
-	switch ev.GetKind() {
-	case consentv1.EventKind_EVENT_KIND_ATTRIBUTES_SET, consentv1.EventKind_EVENT_KIND_RETRACTED,
-		consentv1.EventKind_EVENT_KIND_UNLINKED: // these can also remove permissions
-		return false
-	}
-	return ev != nil && ev.GetTerms() == nil && people.EventOf(ev).MayAllow()
-}

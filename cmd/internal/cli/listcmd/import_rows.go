@@ -57,7 +57,7 @@ func (out *ImportOutput) lostOptOuts() error {
 		return nil
 	}
 	return fmt.Errorf("%s may have an opt-out that isn't recorded (first at %s): correct the "+
-		"reported rows, and import the list again",
+		"reported rows, and import the list again. A birth date or a link counts as an opt-out",
 		wording.CountOf(out.LostOptOuts, "row"), out.firstLost)
 }
 
