@@ -21,7 +21,8 @@ func isNull(cell string) bool {
 }
 
 // parseID returns the id in a cell. It rejects ids that are certainly damaged or invalid in checks,
-// because an opt-out recorded under such an id would never match.
+// because an opt-out recorded under such an id would never match. It accepts a placeholder, which
+// reader.skipPlaceholder handles.
 func parseID(cell string) (string, *problem) {
 	switch {
 	case isNull(cell):
@@ -40,7 +41,7 @@ func parseID(cell string) (string, *problem) {
 
 	// pandas writes an integer column as floats (16.0 for 16) if any cell is empty.
 	id := subjectid.Restored(cell)
-	if _, reason, _ := subjectid.Diagnose(id, false); reason != "" {
+	if _, reason, _ := subjectid.Diagnose(id, false); reason != "" && !subjectid.IsUnset(id) {
 		return "", &problem{
 			what:   "the id " + reason,
 			remedy: "export the original ids as text, or exclude the row",

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/rules/policy"
 	"github.com/consentd/consentd/internal/table"
@@ -51,6 +52,9 @@ func Read(ctx context.Context, in Input, layout *Layout, pol *policy.Policy) (*T
 		sampled:  make([]sampleKinds, len(pol.Permissions)),
 		invalid:  problems{perRemedy: 1},
 		doubtful: problems{perRemedy: doubtsPerRemedy},
+
+		lost:      problems{perRemedy: doubtsPerRemedy},
+		anonymous: problems{perRemedy: 1},
 	}
 	r.table.queues = newQueues(&r.table.spool, len(r.table.rows))
 	r.parser.skipsProofs = in.ForComparison
@@ -100,6 +104,7 @@ type reader struct {
 	table             *Table
 	numbers           lists.RowNumbers
 	invalid, doubtful problems
+	lost, anonymous   problems // rows with a placeholder id, with and without an opt-out
 	emptyFiles        []string
 
 	// counts and sampled are indexed by permission.
@@ -139,6 +144,10 @@ func (r *reader) readAll(ctx context.Context) error {
 		}
 	}
 	t.DoubtfulRows, t.Doubts = r.doubtful.rows, r.doubtful.list()
+	t.LostOptOuts, t.Losses = r.lost.rows, r.lost.list()
+	if rows := r.anonymous.rows; rows > 0 {
+		r.warnf("skipped %s without an opt-out:%s", wording.CountOf(rows, "row"), r.anonymous.list())
+	}
 	r.warnAboutEmptyFiles()
 	r.warnAboutUntimedOptOuts()
 	return nil
@@ -240,6 +249,9 @@ func (r *reader) readRows(ctx context.Context, rows cellReader, file int) error 
 			continue
 		}
 
+		if subjectid.IsUnset(parsed.id) {
+			r.skipPlaceholder(&parsed, file, line)
+		}
 		if !parsed.isSkipped && !r.table.layout.LiteralIDs {
 			if doubt := doubtAbout(cellAt(cells, idColumn), rows, r.table.policy); doubt != nil {
 				withholdMisdirectedConsents(&parsed, cellAt(cells, idColumn), doubt)
@@ -252,6 +264,24 @@ func (r *reader) readRows(ctx context.Context, rows cellReader, file int) error 
 		}
 	}
 	return ctx.Err()
+}
+
+// skipPlaceholder empties a row whose id comes from an unset variable. No export can recover that
+// id, so the row must not keep the other rows from being written.
+func (r *reader) skipPlaceholder(parsed *row, file, line int) {
+	found := r.parser.withColumn(idColumn, &problem{
+		file:   r.table.paths[file],
+		line:   line,
+		what:   "the id is a placeholder, probably from an unset variable",
+		remedy: "export the person's id, or exclude the row",
+	})
+
+	if hasOptOut := len(parsed.withdrawn.permissions)+len(parsed.revoked) > 0; hasOptOut {
+		r.lost.add(found)
+	} else {
+		r.anonymous.add(found)
+	}
+	*parsed = row{isSkipped: true}
 }
 
 func (r *reader) warnf(format string, args ...any) {

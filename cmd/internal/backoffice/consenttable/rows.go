@@ -16,7 +16,7 @@ import (
 // row is a parsed table row.
 type row struct {
 	id        string
-	isSkipped bool // excluded by --skip; the other cells aren't parsed
+	isSkipped bool // excluded by --skip, or for a placeholder id
 
 	// An absent choice has no permissions.
 	granted, withdrawn, unanswered choice

@@ -20,6 +20,8 @@ type Table struct {
 	Warnings []string
 	// Doubts lists some of the DoubtfulRows, each after a newline.
 	Doubts string
+	// Losses lists some of the LostOptOuts in the same way.
+	Losses string
 
 	paths  []string
 	layout *Layout
@@ -33,10 +35,12 @@ type Table struct {
 // Contents summarizes a table.
 type Contents struct {
 	Rows        int      `json:"rows"`
-	Skipped     int      `json:"skipped"`     // rows excluded by --skip
+	Skipped     int      `json:"skipped"`     // rows excluded by --skip, or with a placeholder id
 	Permissions []Counts `json:"permissions"` // permissions in the table, in policy order
 
 	DoubtfulRows int `json:"doubtful_rows"` // valid rows whose id may be damaged
+	// LostOptOuts counts the skipped rows that have an opt-out under a placeholder id.
+	LostOptOuts int `json:"lost_opt_outs,omitempty"`
 }
 
 // Counts holds a permission's row counts by answer.

@@ -357,11 +357,12 @@ func TestInvalidTables(t *testing.T) {
 			`no row has the key "until"`,
 		},
 
-		"missing id":     {nil, wide + "NULL,f,1709283600\n", `line 2, column "id": missing id`},
-		"rounded id":     {nil, wide + "9.06123E+17,f,1709283600\n", "a number that a tool has rounded"},
-		"placeholder id": {nil, wide + "undefined,f,1709283600\n", `column "id": the id`},
-		"Latin-1 id":     {nil, wide + "j\xf6rg,f,1709283600\n", "line 2 isn't UTF-8"},
-		"corrupted id":   {nil, wide + "j\uFFFDrg,f,1709283600\n", "corrupted character"},
+		"missing id": {nil, wide + "NULL,f,1709283600\n", `line 2, column "id": missing id`},
+		"rounded id": {
+			nil, wide + "9.06123E+17,f,1709283600\n", "a number that a tool has rounded",
+		},
+		"Latin-1 id":   {nil, wide + "j\xf6rg,f,1709283600\n", "line 2 isn't UTF-8"},
+		"corrupted id": {nil, wide + "j\uFFFDrg,f,1709283600\n", "corrupted character"},
 		"late Latin-1": {
 			nil, gzipped(wide + strings.Repeat(valid, 10_000) + "j\xf6rg,f,1709283600\n"),
 			"line 10002 isn't UTF-8",

@@ -45,7 +45,8 @@ caller needs the roles read and record. If an opt-out equals a retracted event, 
 written and the exit code is 1.
 
 An id that may be damaged, such as 1.002, is written as spelled, but its line is reported and the
-exit code is 1, also with --dry-run and --compare. If such ids are real, add --literal-ids.
+exit code is 1, also with --dry-run and --compare. If such ids are real, add --literal-ids. A row
+whose id is a placeholder, such as undefined, is skipped. If it has an opt-out, the exit code is 1.
 
 --compare writes nothing. It lists where consentd's decisions differ from the table, and then exits
 with 3. A no also differs from a denial that shows no opt-out, such as NO_CONSENT. The comparison
@@ -115,7 +116,8 @@ func importTable(cmd *cobra.Command, c *cli.Context, f *flags, paths []string) e
 	if err := c.Print(&j.out, j.out.table); err != nil {
 		return err
 	}
-	return errors.Join(j.stillRetracted(), j.doubtfulIDs(), j.uncoveredOptOuts())
+	return errors.Join(
+		j.stillRetracted(), j.placeholderIDs(), j.doubtfulIDs(), j.uncoveredOptOuts())
 }
 
 // openJob checks the flags against the policy, and reads the table.

@@ -3,6 +3,7 @@ package importtablecmd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -83,7 +84,7 @@ func (j *job) compare(ctx context.Context, namesFiles bool) error {
 	}
 
 	// A damaged id agrees with its own record, so the result says nothing about its person.
-	if err := j.doubtfulIDs(); err != nil {
+	if err := errors.Join(j.placeholderIDs(), j.doubtfulIDs()); err != nil {
 		return err
 	}
 	if out.Disagreeing > 0 {

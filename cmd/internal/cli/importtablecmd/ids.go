@@ -6,6 +6,21 @@ import (
 	"github.com/consentd/consentd/internal/lib/wording"
 )
 
+// placeholderIDs returns an error that names the opt-outs under a placeholder id, or nil. Like
+// doubtfulIDs, it fails the command only after the work is done.
+func (j *job) placeholderIDs() error {
+	if j.table.LostOptOuts == 0 {
+		return nil
+	}
+
+	outcome := ""
+	if j.out.OptOuts != nil {
+		outcome = "the other rows were written, but "
+	}
+	return fmt.Errorf("%sthe opt-out applies to nobody in %s:%s",
+		outcome, wording.CountOf(j.table.LostOptOuts, "row"), j.table.Losses)
+}
+
 // doubtfulIDs returns an error that names the rows whose ids may be damaged, or nil. It fails the
 // command only after the work is done, because the ids may be real, and the other rows' opt-outs
 // must not wait for them.

@@ -80,11 +80,11 @@ func TestManyDoubtfulIDs(t *testing.T) {
 func TestLiteralIDsExcludeSureDamage(t *testing.T) {
 	t.Parallel()
 	addr := startServer(t, policy)
-	path := optOutTable(t, "anna", "ObjectId(65f0)", "9.06123E+17", "undefined", "NULL")
+	path := optOutTable(t, "anna", "ObjectId(65f0)", "9.06123E+17", "NULL")
 
 	got := clitest.Ask(t, addr, command(path, picksFlags+"--literal-ids")...)
-	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "invalid rows: 4") {
-		t.Errorf("import-table --literal-ids = %+v, want 4 invalid rows", got)
+	if got.Code != cli.ExitFailed || !strings.Contains(got.Stderr, "invalid rows: 3") {
+		t.Errorf("import-table --literal-ids = %+v, want 3 invalid rows", got)
 	}
 	wantReasons(t, addr, map[string]string{"anna picks": "ALLOW"})
 }
@@ -103,4 +103,24 @@ func TestDoubtfulFloatGrantsNothing(t *testing.T) {
 	wantReasons(t, addr, map[string]string{
 		"1 ads": "WITHDRAWN", "2.000 ads": "WITHDRAWN", "1.001 ads": "ALLOW", "16 ads": "ALLOW",
 	})
+}
+
+// TestPlaceholderStopsNoOtherRow also checks that only an opt-out of a placeholder is a failure.
+func TestPlaceholderStopsNoOtherRow(t *testing.T) {
+	t.Parallel()
+	at := monthsAgo(1)
+	for answer, want := range map[string]int{"f": cli.ExitFailed, "t": cli.ExitDone} {
+		addr := startServer(t, policy)
+		path := writeTable(t, "id,ads,at", "customer-undefined,"+answer+","+at,
+			"anna,f,"+at, "ben,t,"+at)
+
+		for _, flags := range []string{"--dry-run", "--literal-ids", "--compare"} {
+			got := clitest.Ask(t, addr, command(path, "--answer ads --chosen-at at "+flags)...)
+			if got.Code != want || !strings.Contains(got.Stderr, "line 2") {
+				t.Errorf("import-table %s with the answer %s = %+v, want exit code %d, and line 2 "+
+					"named", flags, answer, got, want)
+			}
+		}
+		wantReasons(t, addr, map[string]string{"anna ads": "WITHDRAWN", "ben ads": "ALLOW"})
+	}
 }
