@@ -101,7 +101,8 @@
 //
 // Linked ids are merged at write time by [LinkedID.Served], which detects replays exactly from
 // their histories. Aliases are merged at check time by [Record.WithAliases], which has only
-// their records, and detects replays by short hashes.
+// their records, and detects replays by short hashes. Both order the ids by their contents, so a
+// decision depends neither on the pseudonym key nor on the order of aliases.
 //
 // An id is reassigned when it passes to another person, as a phone number does. The caller records
 // that as the invalidation of all consents, followed by an unlink.

@@ -19,7 +19,8 @@ import (
 // (see record_uses.go).
 //
 // It never modifies r, and returns r itself if the other record makes no difference. t is the
-// tenant of both records.
+// tenant of both records. The order of several calls can matter, so use WithDenialsOfAll for
+// several ids.
 //
 // Replicas store the result for linked ids, so any change in behavior requires a new Rules version.
 //
@@ -407,8 +408,8 @@ func (m *denialMerger) keepPermanentRefusal(own, other Record) {
 		return
 	}
 
-	hasOwnBirthDate := own.attributes()>>dateShift != 0 && !own.inheritsBirthDate()
-	wasEndless := own.hasPermanentRefusal() || (other.hasPermanentRefusal() && !hasOwnBirthDate)
+	wasEndless := own.hasPermanentRefusal() ||
+		(other.hasPermanentRefusal() && !own.hasOwnBirthDate())
 	if wasEndless && !m.record.hasPermanentRefusal() {
 		m.set(factSubject, bornElsewhere, m.record.fact(factSubject,
 			bornElsewhere)|permanentRefusal)

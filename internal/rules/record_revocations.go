@@ -117,12 +117,12 @@ func (f *foldState) rememberRevocation(id event.NameID, at consent.Time) {
 }
 
 // withRevocationsDatedBy backdates each revocation that was first sent under an alias, whose record
-// is other. That way, a replay can't lift an opt-out made in between. Revocations without a
+// is in others. That way, a replay can't lift an opt-out made in between. Revocations without a
 // reference are left to WithAliases. For linked ids, the store does the same from the histories.
-func (r Record) withRevocationsDatedBy(other Record) Record {
+func (r Record) withRevocationsDatedBy(others ...Record) Record {
 	for _, word := range r.revocations() {
 		_, id, arrived := factOf(word)
-		first := other.originalOfRevocation(id, consent.Time(arrived))
+		first := earliestOriginal(id, consent.Time(arrived), others)
 		if first != 0 && !isOfBareRevocation(id) {
 			r = r.withRevocationMoved(consent.Time(arrived), first)
 		}
@@ -131,7 +131,7 @@ func (r Record) withRevocationsDatedBy(other Record) Record {
 }
 
 // WithAliases returns r with the blocking events of a check's aliases merged in (see
-// WithDenialsOf). The aliases needn't be linked. It also backdates revocations that have no
+// WithDenialsOfAll). The aliases needn't be linked. It also backdates revocations that have no
 // reference and were first sent under an alias, as the store does for linked ids.
 //
 // For example, a CRM sends "no objection" under Anna's address every night. She objects, and the
@@ -147,10 +147,7 @@ func (r Record) WithAliases(others []Record, t *policy.Tenant) Record {
 			r = r.withBareRevocationDated(id, consent.Time(arrived), others, t)
 		}
 	}
-	for _, other := range others {
-		r = r.WithDenialsOf(other, t)
-	}
-	return r
+	return r.WithDenialsOfAll(others, t)
 }
 
 // withBareRevocationDated handles a revocation that has no Evidence.Reference. If its source sent
@@ -164,16 +161,20 @@ func (r Record) WithAliases(others []Record, t *policy.Tenant) Record {
 func (r Record) withBareRevocationDated(
 	id event.NameID, arrived consent.Time, others []Record, t *policy.Tenant,
 ) Record {
-	var first consent.Time
-	for _, other := range others {
-		first = earlier(first, other.originalOfRevocation(id, arrived))
-	}
-
+	first := earliestOriginal(id, arrived, others)
 	isBlocked := func(other Record) bool { return other.isBlockedBetween(first, arrived, t) }
 	if first == 0 || !slices.ContainsFunc(others, isBlocked) {
 		return r
 	}
 	return r.withRevocationMoved(arrived, first)
+}
+
+// earliestOriginal returns the earliest result of originalOfRevocation for the records, or zero.
+func earliestOriginal(id event.NameID, arrived consent.Time, others []Record) (first consent.Time) {
+	for _, other := range others {
+		first = earlier(first, other.originalOfRevocation(id, arrived))
+	}
+	return first
 }
 
 // originalOfRevocation searches r for an earlier occurrence of a revocation that arrived under
@@ -289,27 +290,41 @@ func (f *foldState) dropBorrowedRevocations() {
 	})
 }
 
+// mayLendRevocations reports whether borrowRevocations may copy any of the record's revocations.
+func (r Record) mayLendRevocations() bool {
+	// Only withdrawals and refusals (the kinds before MarkInvalidated) need a copy. Fully lifted
+	// objections don't, because sharedDenials omits them.
+	facts := r.facts()
+	hasWithdrawals := len(facts) > 0 && facts[0] < factKey(factKind(MarkInvalidated), 0)
+	if !hasWithdrawals || !slices.ContainsFunc(facts, isScopedRevocation) {
+		return false
+	}
+
+	// An erasure is inherited as a withdrawal, which a copied revocation must not lift.
+	return r.ErasedAt() == 0 && r.subjectTime(otherErased) == 0
+}
+
+// isScopedRevocation reports whether a fact is a revocation with a named scope. A global one can't
+// lift a withdrawal (see lastLifted).
+func isScopedRevocation(word uint64) bool {
+	kind, id, _ := factOf(word)
+	return factEvents[kind] == event.ObjectionLifted && id != 0
+}
+
 // borrowRevocations copies revocations from the other id's record, so that the withdrawals and
 // refusals inherited from it are lifted here too. own is this id's record before the merge.
 //
 // For example, Anna unsubscribes under her address, and later revokes that. Her consents stay
 // canceled under all ids, but existing-customer email is allowed again.
 func (m *denialMerger) borrowRevocations(own, other Record) {
-	// Stop if the other id has no withdrawals or refusals (the kinds before MarkInvalidated). Fully
-	// lifted objections need no revocation, because sharedDenials omits them. Also stop after an
-	// erasure: it is inherited as a withdrawal, which a copied revocation must not lift.
-	withdrawals := other.factsFrom(0, factKey(factKind(MarkInvalidated), 0))
-	isErased := other.ErasedAt() != 0 || other.subjectTime(otherErased) != 0
-	if len(withdrawals) == 0 || isErased {
+	if !other.mayLendRevocations() {
 		return
 	}
 
-	// Copy only revocations with a named scope, because a global one can't lift a withdrawal (see
-	// lastLifted). If the record is full, the withdrawal stays in force.
+	// If the record is full, the withdrawal stays in force.
 	for _, word := range other.facts() {
 		kind, id, at := factOf(word)
-		isScopedRevocation := factEvents[kind] == event.ObjectionLifted && id != 0
-		if !isScopedRevocation || at <= m.record.fact(kind, id) || !m.fits(1) {
+		if !isScopedRevocation(word) || at <= m.record.fact(kind, id) || !m.fits(1) {
 			continue
 		}
 
