@@ -238,6 +238,21 @@ func TestOldRulesMergeInKeyOrder(t *testing.T) {
 	}
 }
 
+// TestOlderCommandKeepsMergeOrder ends an entry with a command that has older rules than its write.
+func TestOlderCommandKeepsMergeOrder(t *testing.T) {
+	t.Parallel()
+	story := orderedStories()[0]
+	keys := bothOrders()[1]
+	f := newStoryFeeder(t)
+	f.writeEach(version.NewestRules, keys, withLink(story.events[:2]))
+
+	older := Command{Refold: &RefoldCommand{Subjects: keys}, Rules: version.CorrectionRules}
+	f.apply(f.command(keys[0], story.events[2].event), older)
+	if got := f.decisionFrom(f.record(keys[0]), story.permission); got.Allowed {
+		t.Errorf("Decide() = %s, want DENY", got.Reason)
+	}
+}
+
 // TestDecisionsIgnorePseudonyms applies a random log under two assignments of pseudonyms to ids,
 // which stand for two pseudonym keys. All decisions must be equal after every entry.
 func TestDecisionsIgnorePseudonyms(t *testing.T) {
