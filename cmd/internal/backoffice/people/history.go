@@ -118,16 +118,17 @@ func (h history) fold(names *event.Names) rules.Record {
 		return rules.FoldHistory(h.filter(func(e *entry) bool { return e.otherID == id }).events(), c)
 	}
 
-	record := foldID("")
-	tenant := &policy.Tenant{Number: c.Tenant, Names: c.Names}
-	isMerged := map[string]bool{}
+	var others []rules.Record
+	isFolded := map[string]bool{}
 	for _, e := range h {
-		if e.isElsewhere() && !isMerged[e.otherID] {
-			record = record.WithDenialsOf(foldID(e.otherID), tenant)
-			isMerged[e.otherID] = true
+		if e.isElsewhere() && !isFolded[e.otherID] {
+			others = append(others, foldID(e.otherID))
+			isFolded[e.otherID] = true
 		}
 	}
-	return record
+
+	tenant := &policy.Tenant{Number: c.Tenant, Names: c.Names}
+	return foldID("").WithDenialsOfAll(others, tenant)
 }
 
 // withoutRepeats returns h without the blocking events that the next entry repeats. A daily sync
