@@ -230,6 +230,11 @@ func (c *deletionCall) setIDs(ctx context.Context, owner *consentv1.DataOwner) (
 			c.ids = append(c.ids, id)
 		}
 	}
+
+	// An alias may be repeated, and merging a record twice can deny more than merging it once.
+	aliases := c.ids[1:]
+	slices.Sort(aliases)
+	c.ids = c.ids[:1+len(slices.Compact(aliases))]
 	return true, nil
 }
 

@@ -115,6 +115,7 @@ func (s *permissionService) readPast(
 	if problem != "" {
 		return rpcerror.Invalid(field, "it %s", problem)
 	}
+	x.aliases = p.AliasesAsSent(x.tenant.KeepsCase(), r.GetAlsoKnownAs())
 
 	var then, today [1 + checkcore.MaxAliases]backend.PersonRecord
 	var recordedThen, hindsight [1 + checkcore.MaxAliases]rules.Record

@@ -34,7 +34,8 @@ func (p *Person) SetIDs(keepCase bool, subject string, aliases []string) (field,
 type IDSpace = [1 + MaxAliases]string
 
 // CheckIDs validates the ids of a check, and returns them normalized: the subject, and the aliases
-// that FurtherIDs keeps. For an invalid id, it returns the field and a description of the problem.
+// that FurtherIDs and AppendID keep. For an invalid id, it returns the field and a description of
+// the problem.
 func CheckIDs(
 	space *IDSpace, keepCase bool, subject string, aliases []string,
 ) (ids []string, field, fault string) {
@@ -47,7 +48,7 @@ func CheckIDs(
 		return nil, "subject", fault
 	}
 
-	n := 1
+	ids = space[:1]
 	for i, id := range aliases {
 		// Skip the all-zero advertising id without normalizing it, because iPhones often send it.
 		if id == subjectid.HiddenDevice {
@@ -57,13 +58,34 @@ func CheckIDs(
 		normalized, fault := subjectid.Checkable(id, keepCase)
 		switch {
 		case fault == "":
-			space[n] = normalized
-			n++
+			ids = AppendID(ids, normalized)
 		case !subjectid.IsHiddenDevice(id):
 			return nil, fmt.Sprintf("also_known_as[%d]", i), fault
 		}
 	}
-	return space[:n], "", ""
+	return ids, "", ""
+}
+
+// AppendID appends a normalized id to the ids of a check, which start with the subject. It skips a
+// repeated alias, because merging a record twice can deny more than merging it once.
+func AppendID(ids []string, id string) []string {
+	if len(ids) > 1 && slices.Contains(ids[1:], id) {
+		return ids
+	}
+	return append(ids, id)
+}
+
+// AliasesAsSent returns the caller's first spelling of each alias in p. The arguments must be those
+// of SetIDs.
+func (p *Person) AliasesAsSent(keepCase bool, aliases []string) (sent []string) {
+	for _, id := range aliases {
+		normalized, fault := subjectid.Checkable(id, keepCase)
+		next := 1 + len(sent)
+		if fault == "" && next < p.N && normalized == p.IDs[next] {
+			sent = append(sent, id)
+		}
+	}
+	return sent
 }
 
 // FurtherIDs returns the aliases without all-zero advertising ids. Every phone with tracking
