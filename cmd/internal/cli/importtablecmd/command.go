@@ -42,7 +42,8 @@ its row. Use --chosen-at if the column is the time of the answer, as in a log.
 All rows are validated first. If any is invalid, nothing is written and the exit code is 1. Opt-outs
 are written before consents, and imports are idempotent, so you can rerun an interrupted import. The
 caller needs the roles read and record. If an opt-out equals a retracted event, the other rows are
-written and the exit code is 1.
+written and the exit code is 1. If one from a removed permission may be meant for its replacement,
+the table is written and the exit code is 4.
 
 An id that may be damaged, such as 1.002, is written as spelled, but its line is reported and the
 exit code is 1, also with --dry-run and --compare. If such ids are real, add --literal-ids. A row

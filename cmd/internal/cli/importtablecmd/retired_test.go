@@ -56,6 +56,11 @@ func TestSyncsWithARetiredPermission(t *testing.T) {
 	oldLinks := syncs("raffle/email", time.Now().UTC().Format(time.RFC3339Nano))
 	wantCode(0, nightly)
 	wantCode(cli.ExitUncovered, oldLinks)
+	for name, args := range oldLinks {
+		if got := clitest.Ask(t, addr, args...); !strings.Contains(got.Stderr, "replaces it") {
+			t.Errorf("%s doesn't mention the successor:\n%s", name, got.Stderr)
+		}
+	}
 
 	for _, id := range []string{"ben", "dora@example.com", "emil", "finn"} {
 		clitest.Must(t, addr, "record", "withdraw", id, "offers/email")

@@ -629,6 +629,9 @@ func uncoveredAdvice(name *consentv1.UncoveredName, isDenial bool) string {
 	if name.GetKind() == uncoveredTenant {
 		return apierrors.NoPolicyText(name.GetName())
 	}
+	if name.GetMessage() != "" {
+		return name.GetMessage()
+	}
 	return cli.UncoveredText(name.GetKind(), name.GetName(), isDenial) +
 		": correct its spelling, or apply a policy that defines it"
 }

@@ -195,8 +195,10 @@ func (i *importRun) reportUncovered() {
 			i.cli.Messagef("consentd: %s", cli.NoPolicyText(name.Name))
 			continue
 		}
-		i.cli.Messagef("consentd: %s: correct its spelling and rerun the import (%s, first at "+
-			"%s:%d)", cli.UncoveredText(name.Kind, name.Name, name.IsDenied),
+
+		misspelled := cli.UncoveredText(name.Kind, name.Name, name.IsDenied) +
+			": correct its spelling and rerun the import"
+		i.cli.Messagef("consentd: %s (%s, first at %s:%d)", cmp.Or(name.Message, misspelled),
 			wording.CountOf(name.Rows, "row"), name.File, name.Line)
 	}
 }
