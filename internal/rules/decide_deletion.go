@@ -49,6 +49,7 @@ func NewDeletionDecider(
 		d.permission.MayBeMarketing = false
 		d.permission.Unclassified = false
 		d.permission.SameAddress = nil
+		d.permission.HonoursGPC = false // see withoutSignalObjections
 	}
 	return d
 }

@@ -97,6 +97,11 @@ func (eval *evaluation) hasLaterConsentToProfiling() bool {
 		return true
 	}
 
+	// After a signal, skipBlockedConsents has already ruled out the undated consents.
+	if objectedAt == eval.signalAt {
+		return true
+	}
+
 	// Extract the bitmask of undated consents from the low bits of grantNotes.
 	undated := record.fact(factUndated, p.ID) & (1<<maxGrants - 1)
 	first, end := record.grantsOf(p.ID)

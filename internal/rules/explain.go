@@ -424,6 +424,9 @@ func (eval *evaluation) failure(id ruleID, basis consent.Basis) FailedCondition 
 	if describe := eval.table.rules[worded].describe; describe != nil {
 		summary = describe(eval, summary)
 	}
+	if eval.isDeniedByUnnamedSignal(id) {
+		summary += ", through a recorded Global Privacy Control or \"do not sell\" signal"
+	}
 
 	// Append the rule's inputs, except for ruleNoCustomer, whose summary already lists what is
 	// missing.

@@ -48,6 +48,12 @@ func (eval *evaluation) remedy(id ruleID, basis consent.Basis) (Remedy, string) 
 		}
 	}
 
+	// The deciding events name another permission, and lifting that one wouldn't help.
+	if eval.isDeniedByUnnamedSignal(id) {
+		advice += " A signal applies to every permission that honors it. If the person opts in " +
+			"again, lift the objection to " + eval.permission.Name + " under this id."
+	}
+
 	// An opt-out hides the reason UNCONFIRMED, although a confirmation may be all that is missing.
 	if rule.isOptOut && remedy == RemedyDontContact && eval.hasIgnoredSignUp() {
 		advice += " The confirmation of a later sign-up is ignored, because it may be a replay. " +

@@ -97,6 +97,13 @@ func (s scenario) last() consent.Time {
 func drawScenario(t *rapid.T) scenario {
 	p := drawPermission(t)
 	history := drawScenarioHistory(t, p)
+	if oneIn(t, 6, "recorded signal") {
+		p.HonoursGPC = true
+		day := rapid.IntRange(0, 25).Draw(t, "day of the signal")
+		named := rapid.SampledFrom(genPermissions).Draw(t, "permission of the signal")
+		history = append(history, signalOn(day, named)...)
+	}
+
 	s := scenario{p, history, drawQuestion(t), drawNow(t)}
 	s.q.Signal = drawSignal(t)
 	return s

@@ -48,7 +48,8 @@ func (r Record) WhyIgnored(
 	if p == nil { // the policy has just changed
 		return NotIgnored
 	}
-	blockedAt := r.BlockedAt(p, t.Names)
+	w.record = r.withSignalFor(p)
+	blockedAt := w.record.BlockedAt(p, t.Names)
 	isOverridden := sent.OccurredAt != 0 && w.OccurredAt <= blockedAt
 	isBlockedSince := w.Kind == event.Confirmed && now < blockedAt // for example, before a retry
 
@@ -202,8 +203,12 @@ func (w *writtenEvent) whyRevocationIsIgnored() IgnoredCause {
 
 	for i := range w.tenant.Policy.Permissions {
 		p := &w.tenant.Policy.Permissions[i]
-		isOverridden := w.OccurredAt <= w.record.BlockedAt(p, w.tenant.Names)
-		if !isOverridden && w.decide(p, lifted).Reason != w.decide(p, w.record).Reason {
+		if w.decide(p, lifted).Reason == w.decide(p, w.record).Reason {
+			continue
+		}
+
+		isOverridden := w.OccurredAt <= w.record.withSignalFor(p).BlockedAt(p, w.tenant.Names)
+		if !isOverridden {
 			return EndedReference
 		}
 	}

@@ -236,7 +236,8 @@ func (r Record) needsClearConfirmation(p *policy.Permission) bool {
 	}
 
 	optedOutAt := max(r.Mark(MarkWithdrawn, p), r.Mark(MarkInvalidated, p), r.SuppressedAt(),
-		r.LastErasure(), r.Mark(MarkObjectedMarketing, p), r.Mark(MarkObjectedProcessing, p))
+		r.LastErasure(), r.Mark(MarkObjectedMarketing, p), r.Mark(MarkObjectedProcessing, p),
+		r.signalFor(p))
 	return optedOutAt != 0 || (r.Mark(MarkRefused, p) != 0 && !r.isFirstSignUp(p.ID))
 }
 

@@ -25,6 +25,8 @@ type refGrant struct {
 	undated  bool // may predate an opt-out
 	isOfForm bool // has a reference, not just the hash of a notice
 	uses     int  // uses before the next grant that reference no form
+
+	unidentified bool // came with neither a time nor a reference
 }
 
 type refFacts struct {

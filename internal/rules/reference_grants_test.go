@@ -154,6 +154,9 @@ func (c *refCase) hasLaterConsent(denial consent.Time) bool {
 func (c *refCase) consentsToProfiling() bool {
 	objected := c.times["objected to profiling"]
 	applies := c.p.ProfilingForMarketing && objected >= c.times["lifted for profiling"]
+	if objected != 0 && objected == c.signalAt {
+		return true // see skipGrantsOfUnknownAge
+	}
 	if !applies || !slices.ContainsFunc(c.left(), func(g *refGrant) bool { return g.undated }) {
 		return true
 	}
@@ -200,6 +203,7 @@ func (f *refFacts) grant(e event.Event) {
 		notice: e.Evidence.NoticeVersion, explicit: e.Terms.Explicit, isOfForm: reference != "",
 		overrides: e.Terms.OverridesRestriction && (reference != "" || !hasNoTime),
 	}
+	g.unidentified = reference == "" && hasNoTime
 	f.given[fmt.Sprint(reference, "@", g.at)] = true
 	g.prove(e.Evidence)
 	no := max(f.latestDenial(), f.times["restricted"])

@@ -22,8 +22,23 @@ type refCase struct {
 	// overrides one of rows 4 to 6.
 	blockedBy string
 	consents  bool // true if the consent basis currently allows
+	// signalAt is the time of the recorded signal that the permission honors, unless it is lifted.
+	signalAt consent.Time
 
 	history []event.Event
+}
+
+// newRefCase folds a history, and chooses the effective grant.
+func newRefCase(
+	p *policy.Permission, history []event.Event, q Question, now consent.Time,
+) *refCase {
+	c := &refCase{refFacts: refFold(p, history), p: p, q: q, now: now, history: history}
+	c.signalAt = c.applyRecordedSignal()
+	c.grant = c.effectiveGrant()
+	if c.signalAt != 0 {
+		c.skipGrantsOfUnknownAge()
+	}
+	return c
 }
 
 // refRow is a row of the decision table. Its condition returns the reason if the row matches, and
@@ -225,8 +240,7 @@ type refDecision struct {
 func refDecide(
 	p *policy.Permission, history []event.Event, q Question, now consent.Time,
 ) refDecision {
-	c := &refCase{refFacts: refFold(p, history), p: p, q: q, now: now, history: history}
-	c.grant = c.effectiveGrant()
+	c := newRefCase(p, history, q, now)
 	if reason := c.commonReason(); reason != "" {
 		return refDecision{Reason: reason, Basis: "none"}
 	}
