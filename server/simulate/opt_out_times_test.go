@@ -210,9 +210,14 @@ func (b biography) extend(r *replica, random dice, ids []string) biography {
 
 	isRepeated := !b.last(s.action).IsZero()
 	switch s.action {
-	case withdraws, refuses, objects, objectsMarketing, objectsProcessing, objectsProfiling:
+	case withdraws, refuses, objects, objectsMarketing, objectsProcessing:
 		s.scope = pick(random, "", "", "ads", "statistics", "newsletter", "newsletter/email",
 			"orders/email", "/email", "/push", "fraud", "invoices")
+		event.Scope = scopeOf(s.scope)
+	case objectsProfiling:
+		// Together with a general objection to the same name, this one counts as a signal, and
+		// denies the ads. The model omits that case.
+		s.scope = pick(random, "", "ads", "reminders/push")
 		event.Scope = scopeOf(s.scope)
 	case consents, invalidates:
 		event.Scope = scopeOf(pick(random, "ads", "statistics", newsletter, "reminders/push"))
