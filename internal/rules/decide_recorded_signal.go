@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/consentd/consentd/consent"
+	"github.com/consentd/consentd/internal/rules/event"
 	"github.com/consentd/consentd/internal/rules/policy"
 )
 
@@ -28,6 +29,12 @@ func (r Record) signalFor(p *policy.Permission) consent.Time {
 		return 0
 	}
 
+	at, _ := r.latestSignal()
+	return at
+}
+
+// latestSignal returns the time of the latest recorded signal, or zero, and one of its names.
+func (r Record) latestSignal() (_ consent.Time, named event.NameID) {
 	// The times within one signal are equal or ascending. In reverse order, the first name is
 	// therefore usually the only one that needs lookups.
 	var latest uint64
@@ -38,12 +45,13 @@ func (r Record) signalFor(p *policy.Permission) consent.Time {
 		}
 
 		// A later plain objection to the name moves only some marks, and isn't a new signal.
-		at = min(at, r.fact(factKind(MarkObjectedProcessing), name))
+		at = min(at, r.fact(factKind(MarkObjectedProcessing), name),
+			r.fact(factKind(MarkObjectedMarketing), name))
 		if at > latest {
-			latest = max(latest, min(at, r.fact(factKind(MarkObjectedMarketing), name)))
+			latest, named = at, name
 		}
 	}
-	return consent.Time(latest)
+	return consent.Time(latest), named
 }
 
 // isSignalLifted reports whether a lifting event has ended the signal at the given time for p. A

@@ -217,31 +217,57 @@ func TestRecordedSignal(t *testing.T) {
 	}
 }
 
-// TestSignalLiftedUnderAlias pins a limit of the merge. It drops an alias's lifted objections, and
-// doesn't copy the lifting events. So a signal applies in full while one of its names isn't lifted.
+// An alias has a signal that names ads/web and banner. Lifting it there allows only the lifted
+// permissions under this id too, unless that could lift another opt-out.
 func TestSignalLiftedUnderAlias(t *testing.T) {
 	w := newFixture(t, laterPolicy)
 	tenant := &policy.Tenant{Policy: w.policy, Names: w.c.Names}
 	lift := func(names ...string) []event.Event {
 		return []event.Event{eventOn(event.ObjectionLifted, 11, names...)}
 	}
+	objection := []event.Event{objectionOn(9, event.ObjectionUnclear, "ads")}
 
 	for _, tt := range []struct {
-		name            string
-		own, underAlias []event.Event
-		want            bool
+		name                   string
+		own, underAlias, third []event.Event
+		want                   string
 	}{
-		{"the permission, under this id", lift("partner"), nil, true},
-		{"the permission, under the alias", nil, lift("partner"), false},
-		{"one name, under the alias", nil, lift("ads/web"), false},
-		{"all names, under the alias", nil, lift("ads/web", "banner"), true},
-		{"everything, under the alias", nil, lift(), true},
+		{"nothing", nil, nil, nil, ""},
+		{"a later permission, under this id", lift("partner"), nil, nil, "partner"},
+		{"a later permission", nil, lift("partner"), nil, "partner"},
+		{"one name", nil, lift("ads/web"), nil, "ads/web"},
+		{"all names", nil, lift("ads/web", "banner"), nil, "ads/web"},
+		{"everything", nil, lift(), nil, "ads/web ads/app partner"},
+		{"one name, beside an own objection", objection, lift("ads/web"), nil, ""},
+		{"one name, beside an equal signal", signalOn(10, "ads/web"), lift("ads/web"), nil, ""},
+		{"a later one, beside an own signal", signalOn(9, "tips/email"), lift("partner"), nil, ""},
+		{"one name, beside a third id's objection", nil, lift("ads/web"), objection, ""},
+		{
+			"a later one, beside a third id's lifted signal", nil, lift("partner"),
+			append(signalOn(9, "banner"), lift("banner")...), "",
+		},
 	} {
 		alias := FoldHistory(append(signalOn(10, "ads/web", "banner"), tt.underAlias...), w.c)
-		r := FoldHistory(tt.own, w.c).WithAliases([]Record{alias}, tenant)
-		got := Decide(w.permission(t, "partner"), r, Question{}, onDay(20))
-		if got.Allowed != tt.want {
-			t.Errorf("Decide() after lifting %s = %v, want allowed: %t", tt.name, got, tt.want)
+		aliases := []Record{alias}
+		if tt.third != nil {
+			aliases = append(aliases, FoldHistory(tt.third, w.c))
+		}
+
+		// A linked id may also be passed as an alias, and is then merged twice.
+		r := FoldHistory(tt.own, w.c)
+		for merges := 1; merges <= 2; merges++ {
+			r = r.WithAliases(aliases, tenant)
+
+			var allowed []string
+			for _, name := range []string{"ads/web", "ads/app", "partner"} {
+				if Decide(w.permission(t, name), r, Question{}, onDay(20)).Allowed {
+					allowed = append(allowed, name)
+				}
+			}
+			if got := strings.Join(allowed, " "); got != tt.want {
+				t.Errorf("lifting %s allows %q after %d merges, want %q",
+					tt.name, got, merges, tt.want)
+			}
 		}
 	}
 }

@@ -52,7 +52,8 @@ func (r Record) WithDenialsOfAll(others []Record, t *policy.Tenant) Record {
 	case 0:
 		return r
 	case 1:
-		return r.WithDenialsOf(others[0], t)
+		only := [1]mergeSource{{record: others[0]}}
+		return r.WithDenialsOf(others[0], t).withLiftedSignalsOf(r, only[:], t)
 	}
 
 	// A replayed lifting event needs its original time before any step compares it with a blocking
@@ -100,6 +101,7 @@ func (r Record) sortSources(sources []mergeSource, t *policy.Tenant) {
 
 // withSources merges the sorted sources into the record.
 func (r Record) withSources(sources []mergeSource, t *policy.Tenant) Record {
+	own := r
 	lastBackdating := 0
 	for i := range sources {
 		source := &sources[i]
@@ -114,7 +116,7 @@ func (r Record) withSources(sources []mergeSource, t *policy.Tenant) Record {
 	for i := range lastBackdating {
 		r = r.withUsesOf(&sources[i], t)
 	}
-	return r
+	return r.withLiftedSignalsOf(own, sources, t)
 }
 
 // originalTimesIn returns the times of the source's consents that r has replayed, latest first.

@@ -321,22 +321,29 @@ func (m *denialMerger) borrowRevocations(own, other Record) {
 		return
 	}
 
-	// If the record is full, the withdrawal stays in force.
 	for _, word := range other.facts() {
-		kind, id, at := factOf(word)
-		if !isScopedRevocation(word) || at <= m.record.fact(kind, id) || !m.fits(1) {
+		if !isScopedRevocation(word) {
 			continue
 		}
 
 		// Skip the revocation if its copy could also lift an opt-out made under this id, or part of
 		// an objection of the other id. A partly lifted objection is inherited in full.
+		_, _, at := factOf(word)
 		liftedAt := consent.Time(at)
-		if own.hasOpenOptOut(liftedAt, m.t) || other.hasOpenObjection(liftedAt, m.t) {
-			continue
+		if !own.hasOpenOptOut(liftedAt, m.t) && !other.hasOpenObjection(liftedAt, m.t) {
+			m.borrow(word)
 		}
-
-		m.set(kind, id, at)
-		first := earlier(m.record.subjectTime(firstBorrowed), liftedAt)
-		m.set(factSubject, firstBorrowed, uint64(first))
 	}
+}
+
+// borrow copies a revocation from another id. If the record is full, the opt-out stays in force.
+func (m *denialMerger) borrow(revocation uint64) {
+	kind, id, at := factOf(revocation)
+	if at <= m.record.fact(kind, id) || !m.fits(1) {
+		return
+	}
+
+	m.set(kind, id, at)
+	first := earlier(m.record.subjectTime(firstBorrowed), consent.Time(at))
+	m.set(factSubject, firstBorrowed, uint64(first))
 }
