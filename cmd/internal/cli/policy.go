@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/consentd/consentd/client"
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/internal/api/apierrors"
 	"github.com/consentd/consentd/internal/lib/suggest"
 	"github.com/consentd/consentd/internal/lib/yamlfile"
@@ -49,7 +50,8 @@ func (c *Context) WithRetired(ctx context.Context, pol *policy.Policy) *policy.P
 			return err
 		}
 
-		for version := newest.GetPolicy().GetVersion() - 1; version > 0; version-- {
+		newer := newest.GetPolicy()
+		for version := newer.GetVersion() - 1; version > 0; version-- {
 			request.Version = version
 			reply, err := server.Policies.GetPolicy(ctx, request)
 			if err != nil {
@@ -57,8 +59,9 @@ func (c *Context) WithRetired(ctx context.Context, pol *policy.Policy) *policy.P
 			}
 			document := []byte(reply.GetPolicy().GetDocument())
 			if older, err := rules.ParsePolicy(document); err == nil {
-				pol = pol.WithRetired(older)
+				pol = pol.WithRetired(older, consent.TimeOf(newer.GetPutAt().AsTime()))
 			}
+			newer = reply.GetPolicy()
 		}
 		return nil
 	})

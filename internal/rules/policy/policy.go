@@ -56,8 +56,8 @@ type Policy struct {
 	lastDeclared map[string]Retirement
 	// successors maps each renamed permission to its replacements (see SameAddress).
 	successors map[event.NameID][]ScopeID
-	// retired is the number of permissions that WithRetired has appended.
-	retired int
+	// retiredAt has the time of removal of each permission that WithRetired has appended.
+	retiredAt []consent.Time
 }
 
 // ProofNotKept is the KeepProofFor value that makes an erasure delete the proof of consent

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/consentd/consentd/consent"
 	"github.com/consentd/consentd/consent/subjectid"
 	"github.com/consentd/consentd/internal/lib/wording"
 	"github.com/consentd/consentd/internal/rules/policy"
@@ -306,6 +307,7 @@ func (r *reader) addRow(parsed *row, file, line int) error {
 		r.in.Progress(t.Rows, r.done, r.size)
 	}
 
+	r.dropRetiredConsents(&parsed.granted)
 	r.count(parsed)
 
 	var err error
@@ -324,6 +326,17 @@ func (r *reader) addRow(parsed *row, file, line int) error {
 		add(&parsed.unanswered, None)
 	}
 	return err
+}
+
+// dropRetiredConsents removes the permissions that the policy had lost by the time of a yes. The
+// server would reject the whole row, although any edit of it may have moved that time.
+func (r *reader) dropRetiredConsents(yes *choice) {
+	isRetired := func(permission int) bool {
+		return r.table.policy.WasRetiredBy(permission, consent.TimeOf(yes.at))
+	}
+	if slices.ContainsFunc(yes.permissions, isRetired) {
+		yes.permissions = slices.DeleteFunc(slices.Clone(yes.permissions), isRetired)
+	}
 }
 
 // count adds a row to the counts of its permissions. Several opt-outs in one row count once.

@@ -51,6 +51,18 @@ func TestSyncsWithARetiredPermission(t *testing.T) {
 	clitest.Must(t, addr, append(nightly["import-table"], "--dry-run")...)
 	clitest.Must(t, addr, append(nightly["import-table"], "--compare")...)
 
+	// An edit moves a row's time past the removal. Its yes must not hold up the other answers.
+	edited := time.Now().UTC().Format(time.RFC3339Nano)
+	for _, timeFlag := range []string{"--updated-at", "--chosen-at"} {
+		id := strings.Trim(timeFlag, "-")
+		table := writeTable(t, "id,stats,raffle,at", id+",yes,yes,"+edited, "cem,no,yes,"+edited)
+		clitest.Must(t, addr, command(table, "--answer stats,raffle=raffle/email "+timeFlag+" at")...)
+		clitest.Must(t, addr, "check", id, "stats")
+	}
+	if got := clitest.Ask(t, addr, "check", "cem", "stats"); got.Code == 0 {
+		t.Errorf("check after the opt-out = %s, want a denial", got.Stdout)
+	}
+
 	// The new permission may replace the retired one.
 	apply(stats + "  offers" + byEmail)
 	oldLinks := syncs("raffle/email", time.Now().UTC().Format(time.RFC3339Nano))
