@@ -1308,7 +1308,8 @@ type UncoveredName struct {
 	Rows []uint64 `protobuf:"varint,3,rep,packed,name=rows,proto3" json:"rows,omitempty"`
 	// The cause and the remedy, to show to a developer instead of the name. It is set for a tenant,
 	// for an id, and for a name that may be a person's id, because the subject looks like a
-	// permission.
+	// permission. It is also set for a removed name that a permission may replace, if no other name
+	// is listed.
 	Message       string `protobuf:"bytes,4,opt,name=message,proto3" json:"message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
