@@ -214,7 +214,7 @@ func (p *serialPerson) consentAndCutCopies() [][]*serialCall {
 	const exact = 9*time.Hour + 14*time.Minute + 40250*time.Millisecond
 	cuts := []time.Duration{
 		exact.Truncate(time.Second), exact.Truncate(time.Minute), 0,
-		exact - time.Hour, exact.Truncate(time.Minute) - 330*time.Minute,
+		exact.Truncate(time.Second) - time.Hour, exact.Truncate(time.Minute) - 330*time.Minute,
 	}
 	cut := cuts[p.random.IntN(len(cuts))]
 

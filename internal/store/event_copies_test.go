@@ -146,6 +146,58 @@ func TestLateCopyUndoesNoOptOut(t *testing.T) {
 	}
 }
 
+// Anna consents in a form at 09:14:20, and then opts out in the CRM. The CRM's clock distorts the
+// opt-out as it does the copy, so the opt-out seems to precede the form.
+func TestCopyKeepsOptOutOfItsClock(t *testing.T) {
+	t.Parallel()
+	f := newCopiesFeeder(t)
+	form := formAt(clockTime(t, "9h14m20.25s"), "ads")
+	refusal := eventAt(event.Refused, clockTime(t, "9h14m5.1s"), "ads")
+
+	// Some people have refused a banner before the form, and the CRM resends that refusal too.
+	person := uint64(0)
+	for _, tt := range []struct {
+		copied, optedOut string
+		hasRefused, want bool
+	}{
+		{"9h14m", "9h14m", false, false},
+		{"9h14m20s", "9h14m20s", false, false},
+		{"7h14m20s", "8h", false, false},
+		{"7h14m20.25s", "8h0m0.7s", false, false},
+		{"7h14m20s", "8h", true, false},
+		{"9h14m", "9h14m", true, true},
+		{"7h14m20s", "7h14m5s", true, true},
+		{"7h14m", "7h14m", true, true},
+		{"7h14m20.25s", "9h14m5.1s", true, true},
+		{"9h14m", "9h14m5.1s", false, true}, // this opt-out has an exact time
+	} {
+		copied := copyAt(clockTime(t, tt.copied), "ads")
+		optOut := eventAt(event.Withdrawn, clockTime(t, tt.optedOut), "ads")
+		for order, writes := range map[string][][]event.Event{
+			"the opt-out first": {{optOut}, {copied}},
+			"one write":         {{copied, optOut}},
+			"two nights":        {{copied}, {optOut}, {copied}},
+		} {
+			person++
+			key := nthKey(person)
+			if tt.hasRefused {
+				f.write(key, refusal)
+			}
+			f.write(key, form)
+			for _, events := range writes {
+				f.write(key, events...)
+			}
+
+			if got := f.allows(key, "ads"); got != tt.want {
+				t.Errorf("%+v with %s: allows() = %t", tt, order, got)
+			}
+		}
+	}
+	if !f.replaysAlike() {
+		t.Error("replaying the log with full histories produced a different state")
+	}
+}
+
 func TestEarlierCopies(t *testing.T) {
 	t.Parallel()
 	refusal := eventAt(event.Refused, clockTime(t, "9h14m5.1s"), "ads", "digest")

@@ -38,8 +38,12 @@ type indexKey struct {
 	reference  string
 }
 
-// interruptionKey finds the events that may depend on an earlier opt-out, such as retractions.
-var interruptionKey = indexKey{}
+var (
+	// optOutKey finds all opt-outs.
+	optOutKey = indexKey{reference: "opt-out"}
+	// interruptionKey finds the events that may depend on an earlier opt-out, such as retractions.
+	interruptionKey = indexKey{reference: "interruption"}
+)
 
 // keyOfUse finds the events that part repeats, as in rules.IsReplayOf. part must be replayable, and
 // have a reference and at most one permission.
@@ -168,6 +172,9 @@ func (x *eventIndex) add(added indexedEvent) {
 	}
 	if ev.Replaces != 0 {
 		file(keyOfRenewal(ev))
+	}
+	if ev.IsOptOut() {
+		file(optOutKey)
 	}
 	if !ev.Kind.IsDenial() {
 		file(interruptionKey)

@@ -156,7 +156,8 @@ func TestWideCommandsAreLinear(t *testing.T) {
 			scans, cost := measure(many)
 			if scans > 10 || cost > 2*many/few*fewCost {
 				t.Errorf("%d events take %d scans and cost %d, want at most 10 scans and twice "+
-					"the cost per event of %d events, which cost %d", many, scans, cost, few, fewCost)
+					"the cost per event of %d events, which cost %d",
+					many, scans, cost, few, fewCost)
 			}
 		})
 	}

@@ -16,6 +16,7 @@ type eventWriter struct {
 	tenant policy.Tenant // all names in the write are interned
 
 	retractions map[Key]*retractionRun
+	optOuts     map[Key][]*event.Event // see optOutsOf
 }
 
 // eventFold holds the state for folding one event into its subject.
