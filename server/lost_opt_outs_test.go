@@ -153,6 +153,8 @@ func TestUndecodableRequestKeepsOptOuts(t *testing.T) {
 		{"forms", form + `"granted": ["stats", null]}`, "granted", true},
 		{"forms", strings.Replace(form, "00Z", "00", 1) + `"granted": 1}`, "submitted_at", true},
 		{"forms", form + `"granted": "stats", "tennant": "shop"}`, "granted", false},
+		{"forms", form + `"granted": "stats", "refused": ["stats"]}`, "granted", false},
+		{"forms", `{"subject": "ID", "granted": {"ranking": false}}`, "granted", false},
 
 		{"events", events + `{"subject": "ID", "kind": "grnated"}]}`, "events[2].kind", true},
 		{"events", events + `"stats"]}`, "events[2]", true},
@@ -162,6 +164,7 @@ func TestUndecodableRequestKeepsOptOuts(t *testing.T) {
 			"occurred_at", true},
 		{"events", `{"events": [` + objected + `, "tenant": "shop"}]}`, "unknown field", false},
 		{"events", events + `1], "tennant": "shop"}`, "events[2]", false},
+		{"events", events + `1], "tenant": "shop", "tenant": ""}`, "events[2]", false},
 		{"events", events + `1], "validate_only": true}`, "events[2]", false},
 
 		{"signals", signal + `, "tc_string": false}}`, "signals.tc_string", true},

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"encoding/json"
+	"encoding/json/jsontext"
 	"slices"
 	"strings"
 
@@ -48,7 +49,8 @@ func decodeDespite(fault *strictjson.Fault, text []byte, into proto.Message) boo
 // decodeForm leaves out a form's consents if they are malformed. If that isn't enough, it leaves
 // out the proof, and then the time. The handler requires both.
 func decodeForm(form object, into *consentv1.RecordFormRequest) bool {
-	if form.dropUndecodable(into, "granted") {
+	// Without refusals, the malformed consents may be the whole form, such as {"ads": false}.
+	if _, hasRefusals := form["refused"]; hasRefusals && form.dropUndecodable(into, "granted") {
 		form["granted"] = json.RawMessage(`[""]`) // an invalid name
 		if form.decode(into) {
 			return true
@@ -113,9 +115,10 @@ func decodeSignal(request object, into *consentv1.RecordSignalRequest) bool {
 	return signals.decode(into.GetSignals())
 }
 
-// objectOf returns nil if text isn't a JSON object.
+// objectOf returns nil if text isn't a JSON object, or has a name twice. Either value of that name
+// could be the intended one.
 func objectOf(text []byte) (fields object) {
-	if json.Unmarshal(text, &fields) != nil {
+	if !jsontext.Value(text).IsValid() || json.Unmarshal(text, &fields) != nil {
 		return nil
 	}
 	return fields
