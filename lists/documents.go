@@ -76,8 +76,17 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 	event.Subject = cmp.Or(event.GetSubject(), row.Subject)
 	row.Subject = event.GetSubject()
 	row.Err = idcell.CheckSubject(row.Subject)
-	if row.Err == nil {
+	hasSubject := row.Err == nil
+	if hasSubject {
 		row.Err = e.file.options.applyDefaults(event)
+	}
+
+	// Attributes from the future keep their blocking part, as they do in a table.
+	blocking := protoevent.BlockingPart(event)
+	if hasSubject && blocking != nil && e.file.options.dateFutureAttributes(blocking) {
+		row.Events, row.LeftOut, row.Err = []*consentv1.Event{blocking}, row.Err, nil
+		row.LostOptOut = protoevent.RestLosesOptOut(event) || CheckOptOut(event) != nil
+		return true
 	}
 	if row.Err != nil {
 		row.LostOptOut = protoevent.LosesOptOut(event)

@@ -147,7 +147,8 @@ func (r *reader) readAll(ctx context.Context) error {
 	t.DoubtfulRows, t.Doubts = r.doubtful.rows, r.doubtful.list()
 	t.LostOptOuts, t.Losses = r.lost.rows, r.lost.list()
 	if rows := r.anonymous.rows; rows > 0 {
-		r.warnf("skipped %s without an opt-out:%s", wording.CountOf(rows, "row"), r.anonymous.list())
+		r.warnf("skipped %s without an opt-out:%s",
+			wording.CountOf(rows, "row"), r.anonymous.list())
 	}
 	r.warnAboutEmptyFiles()
 	r.warnAboutUntimedOptOuts()

@@ -56,7 +56,8 @@ func TestSyncsWithARetiredPermission(t *testing.T) {
 	for _, timeFlag := range []string{"--updated-at", "--chosen-at"} {
 		id := strings.Trim(timeFlag, "-")
 		table := writeTable(t, "id,stats,raffle,at", id+",yes,yes,"+edited, "cem,no,yes,"+edited)
-		clitest.Must(t, addr, command(table, "--answer stats,raffle=raffle/email "+timeFlag+" at")...)
+		layout := "--answer stats,raffle=raffle/email " + timeFlag + " at"
+		clitest.Must(t, addr, command(table, layout)...)
 		clitest.Must(t, addr, "check", id, "stats")
 	}
 	if got := clitest.Ask(t, addr, "check", "cem", "stats"); got.Code == 0 {

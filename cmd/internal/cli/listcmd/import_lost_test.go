@@ -86,6 +86,11 @@ func TestLostEventFailsFileAndStream(t *testing.T) {
 			at + attributes + `{"birth_date": "2016-02-31", "contract_active": false}`,
 			"contract_active", failed, failed,
 		},
+		{
+			"future-refusal",
+			strings.Replace(at, "2024", "2099", 1) + attributes + `{"guardian_authorised": false}`,
+			"guardian_authorised", done, failed,
+		},
 		// A stream also stops at a lost country, because it never sees the line again.
 		{
 			"end-bad-country", at + attributes + `{"country": "USA", "contract_active": false}`,
