@@ -229,7 +229,8 @@ func TestEarlierCopies(t *testing.T) {
 				others[i] = copyAt(cutAt+consent.Time(i), "tips")
 				others[i].Evidence.Reference = fmt.Sprint("clicks/", i)
 			}
-			f.write(anna, append(others, formAt(givenAt, "ads"))...)
+			f.write(anna, others...)
+			f.write(anna, formAt(givenAt, "ads"))
 			f.write(anna, copyAt(cutAt, "ads"))
 		}, true},
 		{"a later opt-out", "ads", func(f *feeder) {

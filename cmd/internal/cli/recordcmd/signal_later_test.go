@@ -72,7 +72,7 @@ func (s growingShop) consent(subject, reference string, at time.Time) error {
 	return err
 }
 
-func hoursAgo(hours time.Duration) time.Time { return time.Now().Add(-hours * time.Hour) }
+func hoursAgo(hours int) time.Time { return time.Now().Add(-time.Duration(hours) * time.Hour) }
 
 func atHoursAgo(hours time.Duration) string {
 	return " --at " + hoursAgo(hours).Format(time.RFC3339)
