@@ -80,16 +80,15 @@ func (e *eventRows) readEvent(row *Row, text json.RawMessage) (counts bool) {
 	if hasSubject {
 		row.Err = e.file.options.applyDefaults(event)
 	}
-
-	// Attributes from the future keep their blocking part, as they do in a table.
-	blocking := protoevent.BlockingPart(event)
-	if hasSubject && blocking != nil && e.file.options.dateFutureAttributes(blocking) {
-		row.Events, row.LeftOut, row.Err = []*consentv1.Event{blocking}, row.Err, nil
-		row.LostOptOut = protoevent.RestLosesOptOut(event) || CheckOptOut(event) != nil
-		return true
-	}
 	if row.Err != nil {
 		row.LostOptOut = protoevent.LosesOptOut(event)
+
+		// Attributes from the future keep their blocking part, as they do in a table.
+		blocking := protoevent.BlockingPart(event)
+		if hasSubject && blocking != nil && e.file.options.dateFutureAttributes(blocking) {
+			row.Events, row.LeftOut, row.Err = []*consentv1.Event{blocking}, row.Err, nil
+			row.LostOptOut = protoevent.RestLosesOptOut(event) || CheckOptOut(event) != nil
+		}
 		return true
 	}
 
