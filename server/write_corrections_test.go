@@ -174,12 +174,16 @@ func (s *syncTarget) rejectedRefusal(t *testing.T) {
 		provenOn("lena", grantedKind, "forms/1", 8, "news/weekly"), guardian(7, true))
 	s.want(t, "lena", "news/weekly", true)
 
-	// The birth date beside the refusal would allow more, so it is rejected with the write.
+	// The birth date beside the refusal would allow more, so it is rejected with the write. Another
+	// birth date could deny, so the error doesn't claim that nothing is lost.
 	refusal := guardian(1, false)
 	refusal.Attributes.BirthDate = bornYearsAgo(40).BirthDate
 	_, err := s.next().records.WriteEvents(background(t), events(refusal, grant("ben", "adds")))
 
-	wantOptOutsRecorded(t, err, codes.NotFound, "UNKNOWN_PERMISSION")
+	wantError(t, err, codes.NotFound, "UNKNOWN_PERMISSION")
+	if rpcerror.Metadata(err, apierrors.OptOutsRecordedKey) != "" {
+		t.Errorf("error = %v, want it not to say that all opt-outs are recorded", err)
+	}
 	s.want(t, "lena", "news/weekly", false)
 }
 

@@ -74,7 +74,7 @@ func (s growingShop) consent(subject, reference string, at time.Time) error {
 
 func hoursAgo(hours int) time.Time { return time.Now().Add(-time.Duration(hours) * time.Hour) }
 
-func atHoursAgo(hours time.Duration) string {
+func atHoursAgo(hours int) string {
 	return " --at " + hoursAgo(hours).Format(time.RFC3339)
 }
 
