@@ -81,6 +81,8 @@ var copiedHistories = map[string]string{
 		"confirmed 00:00:00 crm digest 2",
 	"outdated": "granted 09:14:40.25 settings ads 1, granted 09:14:40 crm ads 2",
 	"harmless": "granted 09:14:40.25 settings ads 2, granted 09:14:00 crm ads 2",
+	"withdrawn": "granted 09:14:20.25 settings ads 2, granted 09:14:00 crm ads 2, " +
+		"withdrawn 09:14:00 crm ads 2",
 	"overtaken": "refused 09:14:05 settings ads 2, granted 09:14:40.25 crm ads 2, " +
 		"granted 09:14:00 settings ads 2",
 }
