@@ -233,6 +233,13 @@ func TestEarlierCopies(t *testing.T) {
 			f.write(anna, formAt(givenAt, "ads"))
 			f.write(anna, copyAt(cutAt, "ads"))
 		}, true},
+		{"after many refusals", "ads", func(f *feeder) {
+			for i := range consent.Time(2 * maxRecentEvents) {
+				f.write(anna, eventAt(event.Refused, cutAt+1+i, "ads"))
+			}
+			f.write(anna, formAt(givenAt, "ads"))
+			f.write(anna, copyAt(cutAt, "ads"))
+		}, true},
 		{"a later opt-out", "ads", func(f *feeder) {
 			f.write(anna, formAt(givenAt, "ads"), eventAt(event.Withdrawn, givenAt+1, "ads"))
 			f.write(anna, copyAt(cutAt, "ads"))

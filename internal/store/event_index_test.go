@@ -128,6 +128,15 @@ var wideCommands = map[string]func(f *feeder, id Key, n int) Command{
 		f.write(id, wideForm(n, firstStamp-wholeDay)...)
 		return f.command(id, wideForm(n, f.stamp)...)
 	},
+	"form after too many events for a batch": func(f *feeder, id Key, n int) Command {
+		uses := make([]event.Event, MaxUntestedEvents)
+		for i := range uses {
+			uses[i] = eventAt(event.Used, firstStamp-wholeDay+consent.Time(i), "news/email")
+		}
+		f.write(id, uses...)
+		f.write(id, granted(0, "news/email"))
+		return f.command(id, wideForm(n, f.stamp+1)...)
+	},
 	"overtaken form": func(f *feeder, id Key, n int) Command {
 		f.write(id, wideForm(n, f.stamp)...)
 		return f.command(id, wideForm(n, f.stamp-minute)...)
