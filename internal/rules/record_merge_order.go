@@ -184,7 +184,7 @@ func compareSources(a, b *mergeSource) int {
 	return a.record.Compare(b.record)
 }
 
-// Compare orders records by their contents, for work whose result must not depend on pseudonyms.
+// Compare orders records by their contents, so that no result depends on the order of pseudonyms.
 // It ignores the header, and the words that ForDecisions omits.
 func (r Record) Compare(other Record) int {
 	// Blocking events are compared first, so that a new consent rarely changes the order.

@@ -136,10 +136,11 @@ func (x *eventIndex) read(r *eventReader, subject Key, from, until consent.Time)
 		}
 
 		stored, err := decodeEventValue(position, value)
-		if err == nil {
-			x.add(indexedEvent{storedEvent: &stored})
+		if err != nil {
+			return err
 		}
-		return err
+		x.add(indexedEvent{storedEvent: &stored})
+		return nil
 	}))
 }
 

@@ -29,7 +29,7 @@ type idEvent struct {
 	event event.Event
 }
 
-// orderedStory is a history of three ids whose decision a merge in a fixed order gets wrong.
+// orderedStory is a history of three ids. A merge in a fixed order gets its decision wrong.
 type orderedStory struct {
 	name       string
 	permission string

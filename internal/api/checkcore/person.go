@@ -79,9 +79,9 @@ func AppendID(ids []string, id string) []string {
 // of SetIDs.
 func (p *Person) AliasesAsSent(keepCase bool, aliases []string) (sent []string) {
 	for _, id := range aliases {
-		normalized, fault := subjectid.Checkable(id, keepCase)
+		normalized, problem := subjectid.Checkable(id, keepCase)
 		next := 1 + len(sent)
-		if fault == "" && next < p.N && normalized == p.IDs[next] {
+		if problem == "" && next < p.N && normalized == p.IDs[next] {
 			sent = append(sent, id)
 		}
 	}

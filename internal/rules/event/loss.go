@@ -1,6 +1,6 @@
 package event
 
-// Loss says what is at stake if an event isn't recorded. The server, the importers and the metrics
+// Loss classifies the harm of failing to record an event. The server, the importers and the metrics
 // all use it to decide whether a failure has lost an opt-out.
 type Loss uint8
 
@@ -15,7 +15,7 @@ const (
 	LosesOptOut
 )
 
-// LossOf returns what is at stake if no part of an event is recorded.
+// LossOf returns the harm if no part of an event is recorded.
 func LossOf(ev Event) Loss {
 	if _, blocks := BlockingPart(ev); blocks {
 		return LosesOptOut
@@ -23,7 +23,7 @@ func LossOf(ev Event) Loss {
 	return LossOfRest(ev)
 }
 
-// LossOfRest returns what is at stake if only an event's BlockingPart is recorded.
+// LossOfRest returns the harm if only an event's BlockingPart is recorded.
 func LossOfRest(ev Event) Loss {
 	isKnown := ev.Kind.rule().name != ""
 

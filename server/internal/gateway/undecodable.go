@@ -27,10 +27,10 @@ import (
 type object map[string]json.RawMessage
 
 // decodeDespite decodes what the opt-outs of a request need. It returns false if the request has no
-// opt-outs, or if the fault can't be left out.
-func decodeDespite(fault *strictjson.Fault, text []byte, into proto.Message) bool {
+// opt-outs, or if the invalid field can't be left out.
+func decodeDespite(invalid *strictjson.Fault, text []byte, into proto.Message) bool {
 	isIn := func(fields ...string) bool {
-		contains := func(field string) bool { return strings.HasPrefix(fault.Field, field) }
+		contains := func(field string) bool { return strings.HasPrefix(invalid.Field, field) }
 		return slices.ContainsFunc(fields, contains)
 	}
 
@@ -143,28 +143,28 @@ func (o object) dropUndecodable(of proto.Message, names ...string) (dropped bool
 	return dropped
 }
 
-// withFault replaces the handler's rejection with the real mistake, if fault is set. It keeps what
-// the handler has said about the opt-outs.
-func withFault(err, fault error) error {
-	if fault == nil {
+// withDecodeError replaces the handler's rejection with decodeErr, if that is set. It keeps the
+// handler's details about the opt-outs.
+func withDecodeError(err, decodeErr error) error {
+	if decodeErr == nil {
 		return err
 	}
 
 	if outcome := rpcerror.FormOutcome(err); outcome != nil {
 		isInvalid := rpcerror.ReasonOf(err) == consentv1.ErrorReason_INVALID_ARGUMENT.String()
 		if isInvalid && outcome.GetIsFinal() {
-			return rpcerror.Amend(fault, "", nil, outcome)
+			return rpcerror.Amend(decodeErr, "", nil, outcome)
 		}
 		return err
 	}
 
 	if revision := rpcerror.Metadata(err, apierrors.RevisionKey); revision != "" {
-		return rpcerror.Amend(fault, "; only the opt-outs that could be decoded are recorded",
+		return rpcerror.Amend(decodeErr, "; only the opt-outs that could be decoded are recorded",
 			map[string]string{apierrors.RevisionKey: revision})
 	}
 	switch rpcerror.Status(err).Code() {
 	case codes.InvalidArgument, codes.PermissionDenied: // few roles allow an event without a kind
-		return fault
+		return decodeErr
 	default:
 		return err // such as an outage, after which the caller has to retry
 	}

@@ -124,37 +124,34 @@ func (f *listFlags) loadPolicy(ctx context.Context, c *cli.Context) (hasPolicy b
 	}
 
 	hasPolicy = true
-	switch err := c.CheckDeclared(cli.ExtraCall(ctx), f.options.Permission); {
-	case status.Code(err) == codes.NotFound && !errors.Is(err, client.ErrUnknownPermission):
+	declaredErr := c.CheckDeclared(cli.ExtraCall(ctx), f.options.Permission)
+	isUnknown := errors.Is(declaredErr, client.ErrUnknownPermission)
+	switch {
+	case isUnknown: // it may be retired
+	case status.Code(declaredErr) == codes.NotFound:
 		hasPolicy = false
-	case errors.Is(err, client.ErrUnknownPermission) && f.loadRetired(ctx, c):
-		return true, nil
-	case err != nil && !cli.IsDenied(err):
+	case declaredErr != nil && !cli.IsDenied(declaredErr):
 		// Missing read access to the policy isn't fatal: the row results reveal a wrong permission.
-		return false, err
+		return false, declaredErr
 	}
 
 	// Without the policy, opt-outs from other channels use the default channel names.
 	if policy, err := c.Policy(cli.ExtraCall(ctx), 0); err == nil {
 		f.options.Policy, _ = rules.ParsePolicy([]byte(policy.GetDocument()))
 	}
-	return hasPolicy, nil
-}
-
-// loadRetired adds the policy with its retired permissions to the options, and reports whether the
-// list's permission is among them. The server then decides about each row.
-func (f *listFlags) loadRetired(ctx context.Context, c *cli.Context) bool {
-	stored, err := c.Policy(cli.ExtraCall(ctx), 0)
-	if err != nil {
-		return false
-	}
-	current, err := rules.ParsePolicy([]byte(stored.GetDocument()))
-	if err != nil {
-		return false
+	if !isUnknown {
+		return hasPolicy, nil
 	}
 
-	f.options.Policy = c.WithRetired(ctx, current)
-	return f.options.Policy.Permission(f.options.Permission) != nil
+	// The server decides about each row of a retired permission.
+	if f.options.Policy == nil {
+		return false, declaredErr
+	}
+	f.options.Policy = c.WithRetired(ctx, f.options.Policy)
+	if f.options.Policy.Permission(f.options.Permission) == nil {
+		return false, declaredErr
+	}
+	return true, nil
 }
 
 // mixesPurposes reports whether a list contains rows for purposes other than the one being
